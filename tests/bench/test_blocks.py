@@ -7,7 +7,7 @@ import re
 from quorate.bench.report.blocks import Heading, Lines, Prose, Table, as_html, as_markdown, as_text
 from quorate.bench.report.document import report
 from quorate.bench.tools import profiler
-from tests.bench.test_report import result
+from tests.bench.support import result
 
 
 def test_a_table_has_the_same_cells_in_every_format() -> None:

@@ -19,7 +19,7 @@ from quorate.bench.__main__ import main
 from quorate.bench.cases import QUESTIONS, Context
 from quorate.bench.plan import FULL, QUICK
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
-from tests.bench.test_report import result
+from tests.bench.support import result
 
 ENV = {**os.environ, "PYTHONPATH": str(Path(quorate.__file__).parent.parent)}
 

@@ -18,7 +18,7 @@ from quorate.bench.systems.growth_group import GrowthGroup
 from quorate.bench.systems.http_group import HttpGroup
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.growth import item
-from tests.bench.test_report import lines_of
+from tests.bench.support import lines_of
 
 TINY = replace(QUICK.changed(seconds=0.05, repetitions=1), growth_sizes=(20,), value_sizes=(1_000,))
 

@@ -21,7 +21,7 @@ from quorate.bench.plots import load_plots, style
 from quorate.bench.report.blocks import as_markdown
 from quorate.bench.report.sections import overload_blocks
 from quorate.chaos.virtual.cluster import run
-from tests.bench.test_smoke import ENV, bench, running_below
+from tests.bench.support import ENV, bench, running_below
 
 
 def offered(operation: Callable[[int], Awaitable[object]], per_s: float) -> dict[str, Any]:

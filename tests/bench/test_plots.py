@@ -6,7 +6,7 @@ from pathlib import Path
 
 from quorate.bench.__main__ import main
 from quorate.bench.plots.write import PICTURES, write
-from tests.bench.test_report import RELEASED, result
+from tests.bench.support import RELEASED, result
 
 
 def test_a_result_file_of_a_release_gets_every_plot(tmp_path: Path) -> None:

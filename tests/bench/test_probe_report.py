@@ -21,7 +21,7 @@ from quorate.bench.runner import run
 from quorate.bench.systems.base import Missing
 from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.workers import usage
-from tests.bench.test_report import lines_of
+from tests.bench.support import lines_of
 
 MS = 1_000_000
 

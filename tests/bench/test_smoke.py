@@ -12,33 +12,12 @@ from pathlib import Path
 
 import pytest
 
-import quorate
 from quorate.bench import results_file
 from quorate.bench.cases.headline import OURS, ROUNDS
 from quorate.bench.cases.levels import ALONE, CASES
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
-
-ENV = {**os.environ, "PYTHONPATH": str(Path(quorate.__file__).parent.parent)}
-TINY = ["--quick", "--systems", "quorate", "--seconds", "0.2"]
-
-
-def bench(*arguments: str) -> list[str]:
-    return [sys.executable, "-m", "quorate.bench", "run", *TINY, *arguments]
-
-
-def running_below(folder: Path) -> list[str]:
-    """Command lines of processes that name `folder`."""
-    found: list[str] = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit() and int(entry.name) != os.getpid():
-            try:
-                line = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode()
-            except OSError:
-                continue
-            if str(folder) in line:
-                found.append(line)
-    return found
+from tests.bench.support import ENV, bench, running_below
 
 
 def test_a_tiny_run_answers_and_leaves_nothing(tmp_path: Path) -> None:

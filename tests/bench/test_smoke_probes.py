@@ -9,7 +9,7 @@ from quorate.bench import results_file
 from quorate.bench.cases import delays, staleness
 from quorate.bench.cases.probes import CALLS
 from quorate.bench.plan import QUICK
-from tests.bench.test_smoke import ENV, bench, running_below
+from tests.bench.support import ENV, bench, running_below
 
 ASKED = ("delays", "partition", "staleness", "paced", "bytes")
 

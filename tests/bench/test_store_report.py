@@ -8,7 +8,7 @@ from quorate.bench.cases.levels import ALONE, CASES, row
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.report.figures import summary
-from tests.bench.test_report import lines_of
+from tests.bench.support import lines_of
 
 
 def load(per_s: int) -> Load:

@@ -20,7 +20,7 @@ from quorate.bench.cases.tradeoffs import LEVELS, Settings
 from quorate.bench.plots import style, tradeoff
 from quorate.bench.report import tradeoffs as report
 from quorate.bench.report.publish import RESULT as STORED
-from tests.bench.test_smoke import ENV, running_below
+from tests.bench.support import ENV, running_below
 from tests.tidy.source import ROOT
 
 WITHOUT_MATPLOTLIB = (

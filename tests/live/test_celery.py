@@ -31,8 +31,8 @@ from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
 from quorate.hosts.client.connection import Link
-from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.client.dial import REFUSALS
+from quorate.hosts.client.transport import RemoteTransport
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 

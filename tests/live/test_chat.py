@@ -5,7 +5,7 @@ import os
 import re
 import signal
 import sys
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from subprocess import PIPE
 
@@ -17,22 +17,11 @@ from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
 from tests.browser import chromium, window
 from tests.hosts.agents.runs.hosts import standing
-from tests.live.test_examples import EXAMPLES, MAX_WAIT_S, running, wait_for
+from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, running, wait_for
+from tests.live.support import MODEL, host_and_provider
 from tests.tidy.source import ROOT
 
-MODEL = "anthropic:stand-in"
-PATIENT = {"agent_lease_s": 120, "timeout_s": 60}
-"""These tests count requests, and a host that loses its lease on a busy machine repeats one."""
 pytestmark = pytest.mark.xdist_group("chat")  # one worker loads the libraries
-
-
-@asynccontextmanager
-async def host_and_provider(folder, monkeypatch):
-    async with asyncio.timeout(MAX_WAIT_S), quorate.ai.StandIn() as provider:
-        for name, value in provider.environment.items():
-            monkeypatch.setenv(name, value)
-        async with quorate.Host.open(folder / "a", admin="127.0.0.1:0", **PATIENT) as host:
-            yield host, provider
 
 
 async def in_terminal(typed, *words, **environment):
@@ -215,7 +204,7 @@ def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tm
 
 
 def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, monkeypatch):
-    from tests.hosts.ai.test_requests import Advice, is_pair
+    from tests.hosts.ai.requests_support import Advice, is_pair
 
     def ask_blocking(address):
         with quorate.sync.connect(address, timeout=MAX_WAIT_S) as client:

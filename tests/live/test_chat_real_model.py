@@ -17,8 +17,8 @@ import quorate
 import quorate.ai
 from quorate.core.wire.ports import free_addresses
 from tests.hosts.agents.runs.hosts import standing
+from tests.live.examples_support import wait_for
 from tests.live.processes import SECRET, START_S, cluster
-from tests.live.test_examples import wait_for
 
 SERVER, MODEL = os.environ.get("QUORATE_LLAMA_SERVER"), os.environ.get("QUORATE_LLAMA_MODEL")
 pytestmark = pytest.mark.skipif(

@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from tests.live.test_chat import MODEL, host_and_provider
+from tests.live.support import MODEL, host_and_provider
 from tests.scenarios import run_real
 
 pytestmark = pytest.mark.xdist_group("chat")

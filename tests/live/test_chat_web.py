@@ -9,8 +9,8 @@ from pydantic_ai.models.wrapper import WrapperModel
 import quorate
 from quorate.ai import Chat, ChatApp
 from tests.hosts.ai.browsers import AgUi, Vercel
-from tests.live.test_chat import PATIENT
-from tests.live.test_examples import MAX_WAIT_S
+from tests.live.examples_support import MAX_WAIT_S
+from tests.live.support import PATIENT
 
 pytestmark = pytest.mark.xdist_group("chat")
 

@@ -7,60 +7,13 @@ import os
 import signal
 import subprocess
 import sys
-import time
-import urllib.request
-from contextlib import contextmanager
-from urllib.error import URLError
 
 import pytest
 
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
+from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
 from tests.tidy.source import ROOT
-
-EXAMPLES = ROOT / "examples"
-MAX_WAIT_S = 300
-
-
-@contextmanager
-def running(folder, *words, **environment):
-    """A process of an example; killed at the end, whatever it does."""
-    with (folder / f"log-{time.monotonic_ns()}").open("w+") as log:
-        process = subprocess.Popen(
-            [sys.executable, *map(str, words)],
-            cwd=folder,
-            env={**child_environment(ROOT), **environment},
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
-        try:
-            yield process
-        finally:
-            process.kill()
-            process.wait()
-
-
-def wait_for(found, what):
-    until = time.monotonic() + MAX_WAIT_S
-    while time.monotonic() < until:
-        value = found()
-        if value:
-            return value
-        time.sleep(0.05)
-    raise AssertionError(f"no {what} after {MAX_WAIT_S} s")
-
-
-def asked(url, body=None):
-    """What a web application answers; None while it does not listen yet."""
-    data = None if body is None else body.encode()
-    try:
-        with urllib.request.urlopen(url, data, timeout=MAX_WAIT_S) as answer:
-            return json.loads(answer.read())
-    except URLError as error:
-        if isinstance(error.reason, ConnectionRefusedError):
-            return None
-        raise
 
 
 def test_the_job_goes_on_when_its_leader_is_killed(tmp_path):

@@ -7,7 +7,7 @@ from contextlib import suppress
 from tests.browser import chromium, window
 from tests.hosts.agents.runs.orders import CALLS, Orders
 from tests.live.page_world import AGAIN, ODD, TOKENS, shop
-from tests.live.test_page import PHONE, Reader
+from tests.live.support import PHONE, Reader
 
 STACK = (
     "agent 'till:1', pay blocked the event loop for 1.20 s (till.py:7 in Till.pay < a.py:1 in f)"

@@ -7,7 +7,7 @@ import quorate
 from tests.browser import chromium, window
 from tests.hosts.client.world import PATIENT
 from tests.live.page_world import AGAIN, ODD, TOKENS, Shop
-from tests.live.test_page import PHONE, Reader
+from tests.live.support import PHONE, Reader
 
 
 async def send(mail):

@@ -26,7 +26,7 @@ from tests.hosts.tracing.witness import HEADERS
 from tests.live.released_worker import RATE, WRITERS
 from tests.live.releases import run_python, source_tree
 from tests.released import contents
-from tests.released.test_opens import ARCHIVES, unpack
+from tests.released.support import ARCHIVES, unpack
 from tests.tidy.source import ROOT
 
 RELEASED = "78b4aa7"

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from quorate.core.wire.ports import free_addresses
-from tests.live.test_examples import EXAMPLES, asked, running, wait_for
+from tests.live.examples_support import EXAMPLES, asked, running, wait_for
 
 
 def uvicorn(address, app, workers):

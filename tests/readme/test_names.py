@@ -8,12 +8,7 @@ import pytest
 
 import quorate
 from tests.readme.pages import PAGES
-
-INSIDE = {
-    *("configuration", "driver", "group", "machine", "mesh", "on_forked", "replicated"),
-    *("runtime", "seams", "stores", "wait_until"),
-}
-"""Parts of a host that its own layers reach through it."""
+from tests.readme.support import INSIDE
 
 
 def code(text: str) -> set[str]:

@@ -3,21 +3,14 @@
 from __future__ import annotations
 
 import json
-import tarfile
 from pathlib import Path
 
 import pytest
 
 from quorate import Cluster
 from tests.released import contents
+from tests.released.support import ARCHIVES, unpack
 from tests.scenarios import run_real
-
-ARCHIVES = sorted(Path(__file__).parent.glob("data-*.tar.xz"))
-
-
-def unpack(archive: Path, folder: Path) -> None:
-    with tarfile.open(archive) as tar:
-        tar.extractall(folder, filter="data")
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)

@@ -12,7 +12,7 @@ import pytest
 import quorate
 import quorate.ai
 from quorate.core.wire.ports import free_addresses
-from tests.released.test_opens import unpack
+from tests.released.support import unpack
 from tests.scenarios import run_real
 
 ARCHIVE = Path(__file__).with_name("work-c28c9a2.tar.xz")

@@ -7,7 +7,7 @@ import pytest
 from quorate.core import codec
 from quorate.core.raft.config import RaftConfig
 from quorate.hosts.runtime.runtime import Runtime
-from tests.chaos.virtual.test_idle import sent_by_leader, started
+from tests.chaos.virtual.support import sent_by_leader, started
 
 HOP_MAX_S = 0.0007
 WRITES = 200

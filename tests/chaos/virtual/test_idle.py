@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Any
 
 import pytest
 
 import quorate
-from quorate.chaos.virtual import learners
-from quorate.chaos.virtual.network import Weather
-from quorate.chaos.virtual.world import World
 from quorate.core.group import lease_keeper
+from tests.chaos.virtual.support import sent_by_leader, started
 
 HOSTS = 12
 SECONDS = 2
@@ -20,25 +17,6 @@ MESSAGES_PER_S_MAX = 20
 
 class Resting(quorate.Agent):
     kind = "idle.Resting"
-
-
-def started(count: int, learner_count: int = 0) -> World:
-    world = World(0, 0, weather=Weather(delay_max_s=0.0006, spike_probability=0))
-    peers = {f"h{number}": f"h{number}:1" for number in range(count)}
-    world.machines = {name: world.add_machine(name, peers=peers) for name in peers}
-    others = learners.configure(world, learner_count)
-    for machine in world.machines.values():
-        machine.start()
-    assert world.go_until(lambda: world.leader() is not None, 20)
-    for machine in others:
-        learners.admit(world, machine)
-    return world
-
-
-def sent_by_leader(world: World) -> Counter[str]:
-    leader: Any = world.leader()
-    links = world.network.links.values()
-    return Counter({link.target: link.messages for link in links if link.source == leader.id})
 
 
 @pytest.mark.parametrize("injected", [False, True])

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.raft.elections import ElectionRules
 from quorate.core.raft.membership import MembershipRules
 from quorate.hosts.runtime import runtime
-from tests.chaos.virtual.test_request_ids import run
+from tests.chaos.virtual.support import run
 from tests.core.raft.contracts.ours import OurWorld
 
 

@@ -10,7 +10,7 @@ from quorate import MembershipRefused, NotFound
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.versions import COMMANDS, CommandVersions
 from quorate.hosts.runtime.runtime import Runtime
-from tests.chaos.virtual.test_request_ids import FAST, run
+from tests.chaos.virtual.support import FAST, run
 
 
 def test_a_request_changes_the_members_once() -> None:

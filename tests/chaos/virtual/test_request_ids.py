@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any
 
@@ -24,20 +23,7 @@ from quorate.core.group.txn import Then, get, put
 from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.commands import RELEASED_VERSION
 from quorate.hosts.runtime.runtime import Runtime
-
-FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
-
-
-def run(cluster: VirtualCluster, scenario: Coroutine[Any, Any, None]) -> None:
-    async def whole() -> None:
-        await cluster.start()
-        await scenario
-        await cluster.stop()
-
-    try:
-        cluster.loop.run_until_complete(whole())
-    finally:
-        cluster.loop.close()
+from tests.chaos.virtual.support import FAST, run
 
 
 def test_one_id_is_one_write_on_all_hosts() -> None:

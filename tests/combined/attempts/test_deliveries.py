@@ -11,6 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation import attempts
 from quorate.hosts.agents.messaging.guaranteed import Keepalive
 from quorate.hosts.agents.reminders import failure_counts
+from tests.combined.attempts.support import pause
 
 RETRY = Retry(3, delay=0.2, on=quorate.Unavailable)
 KINDS = ["at_least_once", "exactly_once", "local", "agent", "topic", "reminder", "down"]
@@ -29,10 +30,6 @@ def raises(error, times=1000):
             raise error()
 
     return do
-
-
-async def pause(seconds):
-    await asyncio.sleep(seconds)  # tidy-ok: virtual time
 
 
 class Worker(quorate.Agent):

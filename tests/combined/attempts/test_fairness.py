@@ -8,7 +8,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.messaging import deadlocks
 from quorate.hosts.agents.reminders import fairness
-from tests.combined.attempts.test_deliveries import pause
+from tests.combined.attempts.support import pause
 
 
 class Clerk(quorate.Agent):

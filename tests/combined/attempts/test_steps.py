@@ -9,6 +9,10 @@ import quorate
 from quorate.hosts.agents.runs.executor import LiveExecutor
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import FAILED
+from tests.combined.attempts.support import (
+    handle_a_failed_task_group,
+    is_cancelled_after_a_task_group,
+)
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, Scripted, fail, play, step, take_back
 
@@ -111,20 +115,6 @@ def test_a_failed_task_group_does_not_make_a_later_attempt_look_cancelled():
         assert (stage.run.status, len(EFFECTS)) == ("done", 3)
 
     play(scenario, 1)
-
-
-async def handle_a_failed_task_group():
-    async def raises():
-        raise OSError
-
-    with pytest.raises(ExceptionGroup):
-        async with asyncio.TaskGroup() as group:
-            group.create_task(raises())
-
-
-async def is_cancelled_after_a_task_group():
-    await handle_a_failed_task_group()
-    raise asyncio.CancelledError
 
 
 async def cancels_its_task():

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.store.backlog import StoreBacklog
 from tests.combined.overload.load import at_once, counted, offer
-from tests.combined.overload.test_writes import VALUE, on_follower
+from tests.combined.overload.support import VALUE, on_follower
 
 
 def burst_of(rate, **options):

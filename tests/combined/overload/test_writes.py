@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import os
 from itertools import count
 
 import pytest
@@ -18,27 +17,18 @@ from tests.combined.overload.load import (
     at_once,
     cluster_of,
     counted,
-    follower_of,
     offer,
     outcome,
     slowest_s,
 )
+from tests.combined.overload.support import VALUE, on_follower
 
-VALUE = os.urandom(50_000)
 WRITES = {
     "kv": lambda host, name, value: host.kv.namespace(name).put("key", value),
     "store": lambda host, name, value: host.store(name).put("key", value, consistency="strong"),
     "job": lambda host, name, value: host.queue(name).put(value),
     "topic": lambda host, name, value: host.topic(name).publish("a", value, consistency="strong"),
 }
-
-
-def on_follower(scenario, hosts=3, bytes_per_s=1e6, **conditions):
-    async def main():
-        async with cluster_of(hosts, bytes_per_s, **conditions) as cluster:
-            return await scenario(await follower_of(cluster), cluster)
-
-    return run(main())
 
 
 def beside_a_light_flow(write, factor):

@@ -5,8 +5,7 @@ from collections import Counter
 
 import quorate
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_queues import on_three_hosts
-from tests.hosts.queues.test_supervisors import Part
+from tests.hosts.queues.support import Part, on_three_hosts
 
 
 @on_three_hosts

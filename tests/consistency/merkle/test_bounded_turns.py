@@ -12,7 +12,7 @@ from quorate.consistency.merkle import hashing, responder, transfer, tree
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica.definitions import StoreDef
 from quorate.consistency.replica.key_states import StoreStates
-from tests.consistency.merkle.test_real_replicas import Split
+from tests.consistency.merkle.support import Split
 
 TURN_MAX = {"scans": 1100, "bytes": 6 << 20, "loads": 3000, "settled": 1100, "hashes": 25_000}
 SHAPES = {

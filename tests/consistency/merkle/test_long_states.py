@@ -10,7 +10,7 @@ from quorate.consistency.merkle.exchange import ExchangeConfig
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.replica.definitions import StoreDef
 from quorate.core import codec
-from tests.consistency.merkle.test_real_replicas import Split
+from tests.consistency.merkle.support import Split
 
 SMALL = ExchangeConfig(part_bytes=2_000)
 ELEMENTS = [f"element {number} " + "x" * 100 for number in range(200)]

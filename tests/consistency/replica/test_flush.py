@@ -9,7 +9,7 @@ import pytest
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.core import codec
 from tests.consistency.replica.replica_tools import Town
-from tests.consistency.replica.test_power_loss import Opened, found_in
+from tests.consistency.replica.support import Opened, found_in
 
 KEYS = 2 * ReplicaConfig().flush_slice_keys + 50
 

@@ -16,7 +16,7 @@ from quorate.consistency.replica.states import (
     state_on_disk,
 )
 from quorate.core import codec
-from tests.consistency.replica.test_power_loss import Opened
+from tests.consistency.replica.support import Opened
 
 KEPT = 50
 KEYS = 400

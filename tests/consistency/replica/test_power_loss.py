@@ -9,77 +9,18 @@ from __future__ import annotations
 
 import os
 import random
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
-from quorate.consistency.replica.hooks import ReplicaHooks
-from quorate.consistency.replica.replica import LOG_TABLES, STATE_TABLES, StoreReplica
 from quorate.core import codec
-from quorate.core.clock import SystemClock
 from quorate.core.errors import CorruptStorage
 from quorate.core.storage.folder import DATA_FILE
-from quorate.core.storage.lmdb_engine import LmdbEngine
-from quorate.core.storage.state_store import StateStore
-from tests.consistency.replica.replica_tools import value_of
+from tests.consistency.replica.support import Opened, Values, found_in
 from tests.core.storage.crash_images import Moment, crash_images, record_commits
-from tests.core.storage.storage_tools import ThreadInbox
 
 TURNS = 40
 IMAGES_PER_COMMIT = 80 if os.environ.get("QUORATE_SOAK") == "1" else 8
-Values = dict[str, Any]
-
-
-class Owner(ThreadInbox):
-    """The owning thread; what is planned for later never comes: commits happen by request."""
-
-    def call_later(self, delay_s: float, callback: Callable[[], object]) -> Any:
-        return self
-
-    def cancel(self) -> None:
-        """Timers are never started."""
-
-
-class Durable(ReplicaHooks):
-    seq = 0
-
-    def on_durable(self, seq: int) -> None:
-        self.seq = seq
-
-
-class Opened:
-    """A replica on real files."""
-
-    def __init__(self, folder: Path, config: ReplicaConfig | None = None) -> None:
-        self.owner = owner = Owner()
-        self.log = LmdbEngine(folder / "log", tables=LOG_TABLES, post=owner.post, format_version=1)
-        self.state = LmdbEngine(
-            folder / "state", tables=STATE_TABLES, post=owner.post, format_version=1
-        )
-        self.hooks = Durable()
-        self.replica = StoreReplica(
-            host_id="a",
-            log=self.log,
-            state=StateStore(self.state, owner, tables=STATE_TABLES),
-            send=lambda peer, parts, bulk: False,
-            clock=SystemClock(),
-            scheduler=owner,
-            rng=random.Random(3),
-            hooks=self.hooks,
-            config=config,
-        )
-        self.replica.define(StoreDef("s"))
-
-    def values(self) -> Values:
-        return {key: value_of(self.replica.read("s", key)) for key in self.replica.keys("s")}
-
-    def close(self) -> None:
-        self.replica.stop()
-        self.log.close()
-        self.state.close()
 
 
 def some_updates(opened: Opened, rng: random.Random) -> None:
@@ -98,13 +39,6 @@ def flush(opened: Opened) -> None:
     opened.replica.flush(told.append)
     opened.owner.run_until(lambda: bool(told))
     assert told == [None]
-
-
-def found_in(folder: Path) -> Values:
-    opened = Opened(folder)
-    found = opened.values()
-    opened.close()
-    return found
 
 
 def found_after(folder: Path, log: bytes, state: bytes) -> Values:

@@ -9,7 +9,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica import key_states
 from quorate.consistency.replica.key_states import StoreStates
-from tests.chaos.virtual.test_request_ids import run
+from tests.chaos.virtual.support import run
 
 
 @pytest.mark.parametrize("keys_max", [2, 1000], ids=["slices", "injected bug: all at once"])

@@ -11,7 +11,7 @@ from quorate.chaos.virtual import network
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.network import SIM_LIMITS
 from quorate.consistency.store import large_messages
-from tests.consistency.store.test_forwarding import key_not_of, owners, settled
+from tests.consistency.store.support import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 
 ITEMS = [str(number) + "x" * 60_000 for number in range(40)]

@@ -12,7 +12,7 @@ from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.redo_log import STALL_MEMORY_S
 from quorate.consistency.store.owner_timeouts import FAILURE_MEMORY_S, PING, RECENT_S, Silence
-from tests.consistency.store.test_forwarding import key_not_of, owners, settled
+from tests.consistency.store.support import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 
 NOTICE_S = 6.0

@@ -13,7 +13,7 @@ from quorate.core.machine.machine import Machine
 from tests.core.machine import properties
 from tests.core.machine.agent_tools import ANN, BOB, SPACE, alive, commit, lives, start, two_hosts
 from tests.core.machine.agent_workload import random_agent
-from tests.core.machine.test_agents_model import check_agents
+from tests.core.machine.support import check_agents
 
 
 def only_the_present_epoch_writes(machine_class: type[Machine]) -> None:

@@ -14,7 +14,7 @@ from quorate.core.machine.events import EventLog
 from quorate.core.machine.locks import Line, Queues
 from quorate.core.machine.machine import Applied, Machine
 from tests.core.machine import properties
-from tests.core.machine.test_model import check_model
+from tests.core.machine.model_support import check_model
 
 SEEDS = 40
 

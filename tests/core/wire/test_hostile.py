@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import resource
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
@@ -40,13 +39,13 @@ from quorate.core.wire.handshake import (
     State,
 )
 from tests.core.wire.hosts import SECRET, TestMesh, cluster, make, run, until
+from tests.core.wire.support import GROWTH_BYTES_MAX, rss_bytes
 
 LIMITS = WireLimits(message_bytes_max=1 << 20, reassembly_bytes_max=1 << 20)
 A = LocalIdentity("a", "tests", b"A" * 16, SECRET)
 B = LocalIdentity("b", "tests", b"B" * 16, SECRET)
 MUTANTS = 110_000
 SOCKET_MUTANTS = 3_000
-GROWTH_BYTES_MAX = 64 << 20
 
 
 def conversation() -> list[bytes]:
@@ -150,10 +149,6 @@ def attack(stream: bytes, rng: random.Random, counts: dict[str, int]) -> None:
     assert entered == []
     assert acceptor.state is not State.DONE
     counts["frames"] += 1
-
-
-def rss_bytes() -> int:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
 def test_a_hundred_thousand_mutants_do_nothing() -> None:

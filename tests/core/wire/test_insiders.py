@@ -18,7 +18,7 @@ from quorate.core.wire.frames import (
 )
 from quorate.core.wire.handshake import AuthenticatedPeer, Dialler, LocalIdentity, Refusal
 from tests.core.wire.hosts import SECRET, cluster, make, run, until
-from tests.core.wire.test_hostile import GROWTH_BYTES_MAX, rss_bytes
+from tests.core.wire.support import GROWTH_BYTES_MAX, rss_bytes
 
 
 class Insider:

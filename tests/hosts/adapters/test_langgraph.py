@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import random
-from typing import Annotated, TypedDict
 
 import pytest
 from langchain_core.messages import AIMessage, HumanMessage
-from langgraph.channels.delta import DeltaChannel
-from langgraph.checkpoint.conformance.test_utils import generate_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import MessagesState
 from langgraph.store.memory import InMemoryStore
@@ -18,56 +14,22 @@ from langgraph.types import Command, interrupt
 
 import quorate
 from quorate.hosts.adapters.langgraph import checkpoints, retention
-from quorate.hosts.adapters.langgraph.keys import Keys
 from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import asks, chain, check_conformance, says, thread
+from tests.hosts.adapters.support import (
+    DeltaState,
+    check_no_chunk_is_lost_or_leaked,
+    history,
+    intercept,
+    rows,
+    save,
+)
 
 pytestmark = pytest.mark.quorate(hosts=1, virtual=True)
 
 
-@pytest.fixture
-def run(quorate_cluster):
-    """Run `scenario(host)`."""
-    return lambda scenario: quorate_cluster.run(scenario(quorate_cluster.hosts["a"]), timeout=3000)
-
-
-async def rows(host, prefix=""):
-    return [row async for row in host.kv.namespace("langgraph").range(prefix)]
-
-
-async def history(saver, config):
-    return [one async for one in saver.alist(config)]
-
-
-async def save(saver, config, values, version=1, changed=None, **metadata):
-    versions = dict.fromkeys(values, version)
-    checkpoint = generate_checkpoint(channel_values=values, channel_versions=versions)
-    return await saver.aput(config, checkpoint, metadata, versions if changed is None else changed)
-
-
 async def values_of(saver, config):
     return (await saver.aget(config))["channel_values"]
-
-
-async def check_no_chunk_is_lost_or_leaked(host):
-    found = await rows(host, "t/")
-    used = {
-        checkpoints.chunk_key(checkpoints.thread_prefix(row.value["thread"]), name)
-        for row in found
-        if row.key.endswith(" ~")
-        for name in checkpoints.chunk_names(row.value["values"].values())
-    }
-    assert used == {row.key for row in found if row.key.split("/")[2] == "v"}
-
-
-def intercept(monkeypatch, hook):
-    """Route each call on `kv` through `hook(call, method, args)`."""
-    original = Keys._call
-
-    async def call(self, method, *args, **options):
-        return await hook(functools.partial(original, self, method, *args, **options), method, args)
-
-    monkeypatch.setattr(Keys, "_call", call)
 
 
 def test_conformance(run):
@@ -251,15 +213,6 @@ def test_any_string_names_a_thread_or_a_namespace(run):
         assert listed == [name for name in names[::-1] if name != "a" for _ in range(2)]
 
     run(scenario)
-
-
-def extend(log, updates):
-    return [*log, *(one for update in updates for one in update)]
-
-
-class DeltaState(TypedDict):
-    log: Annotated[list, DeltaChannel(extend, snapshot_frequency=7)]
-    other: Annotated[list, DeltaChannel(extend, snapshot_frequency=3)]
 
 
 async def compare_with_memory(host, durability):

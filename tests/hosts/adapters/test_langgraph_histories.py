@@ -22,17 +22,15 @@ import quorate
 from quorate.hosts.adapters.langgraph import checkpoints, retention, saver
 from quorate.langgraph import QuorateSaver
 from tests.hosts.adapters.graphs import chain, says, thread
-from tests.hosts.adapters.test_langgraph import (
+from tests.hosts.adapters.support import (
     DeltaState,
     check_no_chunk_is_lost_or_leaked,
     extend,
     history,
     rows,
-    run,
     save,
 )
 
-__all__ = ["run"]
 pytestmark = pytest.mark.quorate(hosts=1, virtual=True)
 SEEDS = range(100 if os.environ.get("QUORATE_SOAK") == "1" else 5)
 

@@ -13,9 +13,8 @@ import quorate
 from quorate.hosts.adapters.langgraph import pending_writes
 from quorate.langgraph import QuorateSaver
 from tests.hosts.adapters.graphs import State, asks, chain, says, thread
-from tests.hosts.adapters.test_langgraph import intercept, run, save
+from tests.hosts.adapters.support import intercept, save
 
-__all__ = ["run"]
 pytestmark = pytest.mark.quorate(hosts=1, virtual=True)
 STEPS = 40
 

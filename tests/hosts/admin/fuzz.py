@@ -18,7 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from quorate.hosts.admin.server import OPERATIONS
-from tests.hosts.admin.test_openapi import furnish
+from tests.hosts.admin.support import furnish
 from tests.hosts.client.world import hosts
 
 SCHEMATHESIS = (sys.executable, "-m", "uv", "tool", "run", "-q", "schemathesis==4.32.5")

@@ -3,16 +3,15 @@
 import asyncio
 import http.client
 import json
-import shlex
 
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 import quorate
 from quorate.hosts.admin.problems import plain
-from quorate.hosts.cli.main import main
 from quorate.hosts.client.frames import PROTOCOL
 from tests.hosts.admin.served import run
+from tests.hosts.admin.support import command
 from tests.scenarios import run_real
 
 
@@ -23,10 +22,6 @@ class Plain(quorate.Agent):
     @quorate.durable
     async def job(self):
         return 1
-
-
-async def command(address, line):
-    return await asyncio.to_thread(main, shlex.split(f"{line} --admin {address} --timeout 60"))
 
 
 def test_a_body_without_a_content_type_is_json():

@@ -9,7 +9,7 @@ import aiohttp
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from quorate.hosts.topics import rows
-from tests.hosts.client.test_consumer_groups import dead, open_claims, publish, watch
+from tests.hosts.client.support import dead, open_claims, publish, watch
 from tests.hosts.client.world import hosts, ports, scenario, until
 
 NOTHING = {"message": None, "token": None}

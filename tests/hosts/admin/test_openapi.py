@@ -17,6 +17,7 @@ from tests.hosts.admin.served import (
     run,
     served,
 )
+from tests.hosts.admin.support import furnish
 from tests.hosts.client.world import Shop, hosts, scenario
 
 
@@ -83,17 +84,6 @@ async def _first_event(answer: aiohttp.ClientResponse) -> tuple[str, Any]:
         name, _, text = (await anext(aiter(answer.content))).decode().strip().partition(": ")
         fields[name] = text
     return fields["event"], json.loads(fields["data"])
-
-
-async def furnish(host: quorate.Host) -> None:
-    """One of each kind, called "x"."""
-    await host.kv.put("x", b"\0", lease=(await host.leases.grant(600)).id)
-    await host.store("x").put("x", 1, consistency="strong")
-    await host.registry.register("x", 1)
-    shop = await host.agents.start(Shop, "x")
-    await shop.note(1)
-    await host.runs.start(shop.order("tea"), request_id="x")
-    await host.queue("x").put(1, request_id="x")
 
 
 async def _make(ask: Tour) -> None:

@@ -10,7 +10,7 @@ import pytest
 from quorate import Cluster
 from quorate.hosts.admin import idempotency
 from quorate.hosts.admin.server import OPERATIONS
-from tests.hosts.admin.test_request_ids import CHANGES, WAIT, Till
+from tests.hosts.admin.request_ids_support import CHANGES, WAIT, Till
 
 SLOW = {"admin": "127.0.0.1:0", "timeout_s": 30}
 DIFFERENT = [

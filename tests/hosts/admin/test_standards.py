@@ -13,8 +13,8 @@ import aiohttp
 import pytest
 
 from tests.hosts.admin.served import patch_global
-from tests.hosts.admin.test_watch import take
-from tests.hosts.cli.test_dispatch import Shell
+from tests.hosts.admin.support import take
+from tests.hosts.cli.support import Shell
 from tests.hosts.client.world import hosts, scenario, until
 
 CONDITIONS = (

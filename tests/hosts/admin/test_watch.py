@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from typing import Any
 
 import aiohttp
 import pytest
@@ -17,23 +15,7 @@ from tests.hosts.admin.served import (
     forget_history,
     run,
 )
-
-
-async def take(answer: aiohttp.ClientResponse, events: int) -> list[dict[str, Any]]:
-    """The next `events` events as {id, event, data}."""
-    taken: list[dict[str, Any]] = []
-    fields: dict[str, Any] = {}
-    while len(taken) < events:
-        line = (await answer.content.readline()).decode().rstrip("\n")
-        if line.startswith(":"):
-            continue
-        if line:
-            name, _, text = line.partition(": ")
-            fields[name] = json.loads(text) if name == "data" else text
-        elif "data" in fields:
-            taken.append(fields)
-            fields = {}
-    return taken
+from tests.hosts.admin.support import take
 
 
 def test_changes_arrive_in_order_from_the_asked_revision() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.combined.attempts.test_steps import (
+from tests.combined.attempts.support import (
     handle_a_failed_task_group,
     is_cancelled_after_a_task_group,
 )

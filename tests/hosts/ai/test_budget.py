@@ -7,10 +7,10 @@ import pytest
 import quorate
 from quorate.hosts.ai import budget
 from tests.core.group.guards.hosts import now
-from tests.core.group.guards.test_limits import is_free
+from tests.core.group.guards.support import is_free
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED
-from tests.hosts.ai.test_chat import Parrot, Till
+from tests.hosts.ai.support import Parrot, Till
 from tests.scenarios import run_scenario
 
 

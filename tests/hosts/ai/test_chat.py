@@ -7,28 +7,11 @@ import pytest
 from pydantic import BaseModel
 
 import quorate
-from quorate.ai import Chat, tools_of
+from quorate.ai import Chat
 from tests.hosts.agents.runs.hosts import one_on_b, pause
-from tests.hosts.ai.models import ASKED, PARROT
+from tests.hosts.ai.models import ASKED
+from tests.hosts.ai.support import Parrot, Till, texts
 from tests.scenarios import run_scenario
-
-
-class Till(quorate.Agent):
-    async def pay(self, cents: int) -> int:
-        """Pay so much."""
-        if cents < 0:
-            raise ValueError("no refunds")
-        await pause(1)
-        await self.state.put("sum", await self.total() + cents, consistency="strong")
-        return await self.total()
-
-    async def total(self) -> int:
-        return await self.state.get("sum", default=0)
-
-
-class Parrot(Chat):
-    model = PARROT
-    tools = (tools_of(Till, "till:{chat}", "pay"),)
 
 
 class City(BaseModel):
@@ -38,10 +21,6 @@ class City(BaseModel):
 class Atlas(Chat):
     model = "test"
     output = City
-
-
-async def texts(chat):
-    return [message.text for message in await chat.history()]
 
 
 def test_questions_are_answered_in_their_order_each_with_all_before_it():

@@ -14,46 +14,9 @@ from quorate.hosts.ai import context_trimming, stream_errors
 from quorate.hosts.ai.conversation import Conversation, exchange
 from quorate.hosts.ai.state_quota import Room
 from tests.hosts.agents.runs.hosts import one_on_b, pause
-from tests.hosts.ai.models import ASKED, PAID, pay
+from tests.hosts.ai.models import ASKED, PAID
+from tests.hosts.ai.support import LLAMA_CPP, WINDOW_CHARS, Small, streamed, summary
 from tests.scenarios import run_scenario
-
-WINDOW_CHARS = 1000
-LLAMA_CPP = "request (300 tokens) exceeds the available context size (256 tokens)"
-
-
-def admit(messages):
-    parts = [part for message in messages for part in message.parts]
-    texts = [str(getattr(part, "content", "call")) for part in parts]
-    kinds = [part.part_kind for part in parts]
-    assert kinds.count("tool-call") == kinds.count("tool-return"), "a call has no result"
-    if sum(map(len, texts)) > WINDOW_CHARS:
-        raise ModelHTTPError(400, "small", {"message": LLAMA_CPP})
-    ASKED.append(texts)
-    return parts
-
-
-async def summary(messages, info):
-    admit(messages)
-    return ModelResponse([TextPart("in short")])
-
-
-async def streamed(messages, info):
-    last = admit(messages)[-1]
-    await pause(1)
-    if last.part_kind == "user-prompt" and last.content.startswith("read "):
-        yield {0: DeltaToolCall("pay", '{"cents": 5}')}
-        yield {1: DeltaToolCall("read", f'{{"chars": {last.content[5:]}}}')}
-    else:
-        yield "ok"
-
-
-async def read(chars: int) -> str:
-    return "r" * chars
-
-
-class Small(Chat):
-    model = FunctionModel(summary, stream_function=streamed)
-    tools = (pay, read)
 
 
 class Cramped(Small):

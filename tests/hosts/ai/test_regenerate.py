@@ -12,7 +12,7 @@ from quorate.hosts.ai.web import app
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import Vercel
 from tests.hosts.ai.models import PAID, pay
-from tests.hosts.ai.test_web import served
+from tests.hosts.ai.web_support import served
 from tests.scenarios import run_scenario
 
 AGAIN = {"trigger": "regenerate-message"}

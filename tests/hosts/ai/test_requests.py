@@ -1,7 +1,7 @@
 """What a model request carries, and what its caller and telemetry learn of it."""
 
 import importlib
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import nullcontext
 from importlib import metadata
 
 import pydantic_ai
@@ -17,15 +17,15 @@ from pydantic_ai.models.instrumented import InstrumentationSettings
 from pydantic_ai.models.wrapper import WrapperModel
 
 import quorate
-from quorate.ai import Chat, Reply, events_of
-from quorate.hosts.agents.runs import result_notes
+from quorate.ai import Chat, events_of
 from quorate.hosts.agents.runs.replay import body
 from quorate.hosts.agents.runs.rows import StepRow
 from quorate.hosts.ai import private_api
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
-from tests.hosts.ai.models import ASKED, PARROT, pay, streamed
-from tests.hosts.ai.test_web import served
+from tests.hosts.ai.models import ASKED, PARROT, pay
+from tests.hosts.ai.requests_support import Advice, is_pair
+from tests.hosts.ai.web_support import served
 from tests.scenarios import run_scenario
 
 
@@ -117,51 +117,6 @@ def test_a_replay_adds_no_spans(has_bug, monkeypatch):
     run_scenario(scenario())
     # Two agent runs, three requests and one tool call.
     assert len(exporter.get_finished_spans()) == (10 if has_bug else 6)
-
-
-class Stopping(FunctionModel):
-    """Gives the question as its finish reason."""
-
-    @asynccontextmanager
-    async def request_stream(self, messages, *args, **kwargs):
-        async with super().request_stream(messages, *args, **kwargs) as response:
-            response.finish_reason = messages[-1].parts[-1].content
-            yield response
-
-
-class Advice(Chat):
-    model = Stopping(stream_function=streamed)
-
-    async def consult(self, text: str) -> Reply:
-        return await self.agents.get(Advice, "other").say(text)
-
-    @quorate.durable
-    async def relay(self, text: str) -> Reply:
-        other = self.agents.get(Advice, "other")
-        replies = [
-            await other.say(text),
-            await (await self.agents.runs.start(other.say(text))),
-            await quorate.step("ask", other.say, text),
-            await quorate.step("turn", self.consult, text),
-            await self.say(text),
-        ]
-        assert is_pair(await self.agents.get("other").say(text))
-        assert is_pair(await quorate.step("untyped", lambda: other.say(text)))
-        await quorate.receive("go")
-        assert [reply.finish_reason for reply in replies] == [text] * 5, "a reason is lost"
-        return replies[0]
-
-    @quorate.durable
-    async def padded(self, text: str) -> Reply:
-        return await quorate.step("pad", pad, await self.say(text))
-
-
-async def pad(reply: Reply) -> Reply:
-    return result_notes.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
-
-
-def is_pair(answer):
-    return type(answer) is list and len(answer) == len(answer[1]) == 2
 
 
 @pytest.mark.parametrize(

@@ -3,34 +3,26 @@
 import asyncio
 import json
 import tracemalloc
-from contextlib import asynccontextmanager
 
 import pytest
 from pydantic import BaseModel
 from pydantic_ai import RunContext
 from pydantic_ai.messages import ToolReturnPart
 from pydantic_ai.models.function import DeltaThinkingPart, DeltaToolCall, FunctionModel
-from starlette.exceptions import HTTPException
 
 import quorate
 from quorate.ai import Chat, ChatApp
 from quorate.hosts.ai.web import app
 from quorate.hosts.ai.web.writer import Writer
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
-from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
-from tests.hosts.ai.test_limits import Small
+from tests.hosts.ai.models import ASKED, PAID, pay
+from tests.hosts.ai.support import Small
+from tests.hosts.ai.web_support import Parrot, served
 from tests.scenarios import run_scenario
 
 pytestmark = pytest.mark.parametrize("kind", [Vercel, AgUi])
 YES, NO = {"approved": True}, {"approved": False, "reason": "too much"}
-
-
-class Parrot(Chat):
-    model = PARROT
-    tools = (pay,)
-    ask_first = ("pay",)
-    when_unapproved = "deny"
 
 
 async def fickle(messages, info):
@@ -49,22 +41,6 @@ async def fickle(messages, info):
 class Fickle(Chat):
     model = FunctionModel(stream_function=fickle)
     tools = (pay,)
-
-
-@asynccontextmanager
-async def served(kind, cls=Parrot, **options):
-    async with one_on_b(cls) as (cluster, chat):
-
-        def browser(host="a", chat_id="one"):
-            async def chat_of(request, id_):
-                if id_ == "secret":
-                    raise HTTPException(403, "not yours")
-                return cluster.hosts[host].agents.get(cls, id_)
-
-            app = ChatApp(chat_of, protocol=kind.protocol, **options)
-            return kind(app, chat_id)
-
-        yield cluster, chat, browser
 
 
 def test_only_the_newest_message_is_asked_and_only_once(kind):

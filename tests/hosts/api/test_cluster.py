@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from tests.hosts.admin.served import added, served
-from tests.hosts.cli.test_dispatch import Capture, Shell, in_shell
+from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.world import PATIENT, scenario
 
 

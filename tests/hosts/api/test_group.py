@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate import Host
-from tests.hosts.cli.test_dispatch import Capture, Shell, in_shell
+from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario
 
 

@@ -7,7 +7,8 @@ import json
 import pytest
 
 import quorate
-from tests.hosts.admin.test_compatibility import command, run
+from tests.hosts.admin.served import run
+from tests.hosts.admin.support import command
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario
 
 TOKENS = {role: f"the-long-token-for-{role}" for role in ("read", "operate")}

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.core.errors import QuorateError, Unavailable, UsageError
 from quorate.hosts.backup.atomic_save import save
-from tests.hosts.backup.test_format import WHOLE
+from tests.hosts.backup.support import WHOLE
 
 
 async def coming(data: bytes, error: QuorateError | None = None) -> AsyncIterator[bytes]:

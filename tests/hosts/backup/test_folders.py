@@ -12,7 +12,7 @@ from quorate import Cluster, ConfigError, Host, StorageFull, WrongDataFolder
 from quorate.core.errors import CorruptStorage
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import handler
-from tests.hosts.backup.test_format import WHOLE
+from tests.hosts.backup.support import WHOLE
 from tests.scenarios import FAST, run_real
 
 

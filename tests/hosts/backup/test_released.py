@@ -11,7 +11,7 @@ import pytest
 import quorate
 from quorate import Cluster, Host
 from tests.released import contents
-from tests.released.test_opens import ARCHIVES, unpack
+from tests.released.support import ARCHIVES, unpack
 from tests.scenarios import FAST, run_real
 
 

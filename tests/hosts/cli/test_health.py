@@ -4,7 +4,7 @@ import json
 import re
 
 import quorate
-from tests.hosts.cli.test_dispatch import Shell
+from tests.hosts.cli.support import Shell
 from tests.hosts.client.world import PATIENT, hosts, scenario
 
 

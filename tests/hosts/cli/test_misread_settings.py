@@ -18,7 +18,7 @@ from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather
 from quorate.hosts.datadir.folder import LOG
-from tests.hosts.cli.test_dispatch import Shell, in_shell
+from tests.hosts.cli.support import Shell, in_shell
 from tests.scenarios import run_real
 
 TOKEN = "hush-0123456789-abcdef"

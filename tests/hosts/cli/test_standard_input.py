@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate import Host
-from tests.hosts.cli.test_dispatch import Capture, Shell, in_shell
+from tests.hosts.cli.support import Capture, Shell, in_shell
 
 Pipe = Callable[[bytes], None]
 

@@ -26,7 +26,7 @@ from tests.hosts.admin.store_states import (
     report_partition,
     write_conflict,
 )
-from tests.hosts.cli.test_dispatch import Shell, in_shell
+from tests.hosts.cli.support import Shell, in_shell
 
 Capture = pytest.CaptureFixture[str]
 

@@ -17,7 +17,7 @@ from tests.hosts.admin.served import (
     override_status,
 )
 from tests.hosts.admin.store_states import open_carts
-from tests.hosts.cli.test_dispatch import Shell, in_shell
+from tests.hosts.cli.support import Shell, in_shell
 from tests.tidy.source import ROOT
 
 Capture = pytest.CaptureFixture[str]

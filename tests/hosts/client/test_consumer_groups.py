@@ -11,11 +11,10 @@ import pytest
 import quorate
 import quorate.sync
 from quorate import Retry
-from quorate.hosts.topics import attempts, rows
+from quorate.hosts.topics import rows
 from quorate.hosts.topics.remote_groups import ConsumerGroupId
-from tests.hosts.client.test_new_group import site_of
+from tests.hosts.client.support import dead, open_claims, publish, site_of, watch
 from tests.hosts.client.world import (
-    AGAIN,
     PATIENT,
     Item,
     Line,
@@ -28,23 +27,6 @@ from tests.hosts.client.world import (
 )
 
 QUICK = Retry(3, delay=0.01)
-
-
-def watch(side, **options):
-    return side.topic("t").watch(group="g", after=0, **options)
-
-
-async def publish(side, *values):
-    for value in values:
-        await side.topic("t").publish("s", value, consistency="strong", retry=AGAIN)
-
-
-def open_claims(host):
-    return [attempts.read_claim(one) for one in rows.under(host.machine, rows.CLAIM).values()]
-
-
-async def dead(side):
-    return {one.message.value: one.attempts for one in await side.topic("t").dead_letters()}
 
 
 @asynccontextmanager

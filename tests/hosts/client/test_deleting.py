@@ -12,7 +12,7 @@ from quorate.core.group.guards.local_quota import LocalQuota
 from quorate.hosts.cli.main import main
 from quorate.hosts.client.consumer_groups import RemoteShare
 from tests import churn
-from tests.hosts.agents.runs.test_retention import Echo
+from tests.hosts.agents.runs.support import Echo
 from tests.hosts.client.world import connected, scenario
 
 

@@ -1,8 +1,6 @@
 """A client that outlives a restore, a recovery or a wipe notices the new group."""
 
 import asyncio
-import shutil
-from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
@@ -10,60 +8,13 @@ import pytest
 import quorate
 import quorate.sync
 from quorate import Compacted, LockLost, StaleReplica
-from quorate.core.wire.ports import free_addresses
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client.connection import Link
 from quorate.hosts.client.dial import Dialler
+from tests.hosts.client.support import site_of
 from tests.hosts.client.world import PATIENT, scenario, until
-from tests.scenarios import FAST
 
-SETTINGS = {**FAST, "timeout_s": 60, "stop_timeout_s": 1, "drain_timeout_s": 0.5}
 DISASTERS = ("restore", "recover", "wipe")
-
-
-class Site:
-    """Host a at fixed addresses. What happens after `checkpoint` is lost in `strike`."""
-
-    def __init__(self, cluster, disaster):
-        self.cluster, self.disaster, self.folder = cluster, disaster, cluster.folder
-        self.admin = free_addresses(1)[0]
-
-    @property
-    def host(self):
-        return self.cluster.hosts["a"]
-
-    async def start(self, **settings):
-        await self.cluster.restart("a", admin=self.admin, **settings)
-        await self.host.ready(60)
-
-    async def checkpoint(self):
-        if self.disaster == "restore":
-            await self.host.backup(self.folder / "backup")
-        elif self.disaster != "wipe":
-            await self.cluster.stop_host("a")
-            shutil.copytree(self.folder / "a", self.folder / "copy")
-            await self.start()
-
-    async def strike(self):
-        await self.cluster.stop()
-        shutil.rmtree(self.folder / "a")
-        listen = self.cluster.peers["a"]
-        if self.disaster == "restore":
-            quorate.restore(self.folder / "backup", [self.folder / "a"], peers={"a": listen})
-        elif self.disaster != "wipe":
-            shutil.move(self.folder / "copy", self.folder / "a")
-        if self.disaster == "recover":
-            quorate.recover(self.folder / "a")
-        await self.start(peers={}, listen=listen)
-
-
-@asynccontextmanager
-async def site_of(folder, disaster):
-    size = 3 if disaster == "recover" else 1
-    async with quorate.Cluster.local(size, folder=folder, **SETTINGS) as cluster:
-        site = Site(cluster, disaster)
-        await site.start()
-        yield site
 
 
 async def write_what_is_lost(site):

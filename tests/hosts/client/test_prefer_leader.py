@@ -10,7 +10,7 @@ import quorate
 from quorate.core import codec
 from quorate.hosts.admin.rpc import connection, endpoint, group
 from quorate.hosts.client import connection as link
-from tests.hosts.client.test_rolling_restart import Slow, load, progress, slow_agent
+from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
 from tests.hosts.client.world import PATIENT, Line, Shop, hosts, scenario, signs, until
 
 STABLE = {"election_min_s": 3, "election_max_s": 5}

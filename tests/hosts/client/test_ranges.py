@@ -12,7 +12,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.reads import GET_KEYS_MAX
-from tests.hosts.cli.test_dispatch import Capture, Shell, in_shell
+from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.world import Item, connected, scenario
 from tests.scenarios import FAST, run_scenario
 

@@ -9,7 +9,7 @@ from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.health import collect
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.host.test_upgrades import on_cluster
+from tests.hosts.host.support import on_cluster
 
 KEYS = [f"key:{number}" for number in range(40)]
 

@@ -8,18 +8,7 @@ from quorate.hosts.agents.api import remote
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.directory.host_lease import HostLease
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.host.test_upgrades import on_cluster
-
-
-class Cart(quorate.Agent):
-    pass
-
-
-async def serve(*hosts):
-    for host in hosts:
-        host.agents.register(Cart)
-        await host.agents.ready(20)
-    await pause(0.5)
+from tests.hosts.host.support import Cart, on_cluster, serve
 
 
 def row_of(host, host_id):

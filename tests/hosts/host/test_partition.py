@@ -8,24 +8,10 @@ import asyncio
 
 import pytest
 
-from quorate import Host, LockLost, NotCommitted, OutcomeUnknown, Unavailable
+from quorate import LockLost, NotCommitted, OutcomeUnknown, Unavailable
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.wire.ports import free_addresses
+from tests.hosts.host.support import cut, heal
 from tests.scenarios import FAST, run_scenario
-
-
-def cut(host: Host, others: list[Host]) -> None:
-    """Partition in both directions, by redirecting the hosts to addresses where nothing listens."""
-    nowhere = free_addresses(1)[0]
-    for other in others:
-        host.mesh.set_override(other.id, nowhere)
-        other.mesh.set_override(host.id, nowhere)
-
-
-def heal(host: Host, others: list[Host]) -> None:
-    for other in others:
-        host.mesh.set_override(other.id, None)
-        other.mesh.set_override(host.id, None)
 
 
 def test_a_cut_off_leader_answers_honestly_and_the_others_go_on() -> None:

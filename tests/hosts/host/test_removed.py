@@ -7,8 +7,7 @@ import pytest
 import quorate
 from quorate.hosts.admin.health import not_ready_reason
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.host.test_overrides import Cart, serve
-from tests.hosts.host.test_upgrades import on_cluster
+from tests.hosts.host.support import Cart, on_cluster, serve
 from tests.scenarios import FAST, run_real
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -16,73 +16,21 @@ from quorate.hosts.admin.health import not_ready_reason
 from quorate.hosts.admin.rpc.group import can_serve
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.stalls.disruptions import DisruptionMonitor
+from tests.hosts.host.support import (
+    Counter,
+    Importer,
+    busy_cluster,
+    disk_of,
+    set_sync_time,
+    wait,
+)
 
 pytestmark = pytest.mark.usefixtures("quiet")
-
-
-class Counter(quorate.Agent):
-    async def add(self) -> int:
-        total = await self.state.get("total", default=0) + 1
-        await self.state.put("total", total, consistency="strong")
-        return self.epoch
-
-
-class Importer(quorate.Agent):
-    release: asyncio.Event
-
-    @quorate.durable
-    async def load(self) -> str:
-        return await quorate.step("wait", wait_for_release)
-
-
-async def wait_for_release() -> str:
-    await Importer.release.wait()
-    return "done"
 
 
 @pytest.fixture
 def quiet(caplog):
     caplog.set_level(logging.CRITICAL, quorate.__name__)
-
-
-async def wait(seconds):
-    await asyncio.sleep(seconds)  # tidy-ok: virtual time
-
-
-def disk_of(cluster, host):
-    return cluster.world.machines[host.id].disk.model
-
-
-def set_sync_time(cluster, host, seconds):
-    disk = disk_of(cluster, host)
-    disk.latency_min_s = disk.latency_max_s = seconds
-
-
-@asynccontextmanager
-async def busy_cluster(size=3, **settings):
-    """Yield (cluster, leader, follower), while a follower writes five times a second."""
-
-    async def write(host):
-        while True:
-            with suppress(quorate.Unavailable):
-                await host.kv.put("load", 1, timeout=0.2)
-            await wait(0.2)
-
-    async with VirtualCluster.local(size, **settings) as cluster:
-        for host in cluster.hosts.values():
-            host.agents.register(Counter)
-            host.agents.register(Importer)
-            await host.agents.ready(30)
-        leader = await cluster.leader()
-        followers = [host for host in cluster.hosts.values() if host is not leader] or [leader]
-        load = asyncio.create_task(write(followers[-1]))
-        try:
-            yield cluster, leader, followers[0]
-        finally:
-            load.cancel()
-            for host in cluster.hosts.values():
-                disk_of(cluster, host).hung = False
-                set_sync_time(cluster, host, 0.001)
 
 
 async def hang_leader(size):

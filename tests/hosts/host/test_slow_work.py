@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import run
 from quorate.hosts.topics.remote_groups import ConsumerGroupId
-from tests.hosts.host.test_slow_hosts import busy_cluster, disk_of, set_sync_time, wait
+from tests.hosts.host.support import busy_cluster, disk_of, set_sync_time, wait
 
 
 class Work:

@@ -3,21 +3,13 @@
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.versions import CommandVersions
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.peer_metadata import checked
 from quorate.hosts.api.formatting import tables
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import FAST, add_old_member, run_scenario
-
-
-def on_cluster(count, test, **settings):
-    async def main():
-        async with VirtualCluster.local(count, **FAST, **settings) as cluster:
-            await test(cluster)
-
-    run_scenario(main())
+from tests.hosts.host.support import on_cluster
+from tests.scenarios import add_old_member
 
 
 def versions(cluster):

@@ -13,7 +13,7 @@ from quorate import Host
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.partition.stores import PartitionStores
 from quorate.hosts.partition.view import PartitionEvent
-from tests.hosts.host.test_partition import cut, heal
+from tests.hosts.host.support import cut, heal
 from tests.scenarios import FAST, run_scenario
 
 

@@ -11,14 +11,10 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.jobs import job_rows
 from quorate.hosts.queues import handler_runner
 from quorate.hosts.queues.writes import Writes
-from tests.combined.attempts.test_steps import handle_a_failed_task_group
+from tests.combined.attempts.support import handle_a_failed_task_group
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import now, on_three_hosts
 from tests.scenarios import FAST, run_scenario
-
-
-def now():
-    return asyncio.get_running_loop().time()
 
 
 @on_three_hosts

@@ -13,7 +13,7 @@ from quorate.hosts.admin import metrics
 from quorate.hosts.queues import jobs, waits
 from quorate.hosts.queues.writes import Writes
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_attempts import now
+from tests.hosts.queues.support import now
 from tests.scenarios import FAST, run_scenario
 
 

@@ -13,7 +13,7 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.queues.queue import purge_for_http
 from quorate.hosts.queues.writes import Writes
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import on_three_hosts
 from tests.scenarios import FAST, run_scenario
 
 

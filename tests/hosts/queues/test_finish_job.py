@@ -12,8 +12,7 @@ from quorate.core.machine.jobs.jobs import Jobs
 from quorate.core.machine.jobs.queue import Stage
 from quorate.hosts.queues import fetcher
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_offers import fails_if, roles, with_and_without_bug
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import fails_if, on_three_hosts, roles, with_and_without_bug
 from tests.scenarios import add_old_member
 
 

@@ -11,8 +11,8 @@ from quorate.core.machine.large_values import reference_to
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.hosts.queues.reports import PutOptions
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.test_large_values import SIZE_BYTES, blob, short_waits, uploads_left
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.agents.runs.support import SIZE_BYTES, blob, short_waits, uploads_left
+from tests.hosts.queues.support import on_three_hosts
 
 __all__ = ["short_waits"]
 

@@ -11,7 +11,7 @@ from queue import Queue
 
 import quorate
 from quorate.hosts.model.loop_detection import needs_loop
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import on_three_hosts
 
 
 async def fetch(value=None):

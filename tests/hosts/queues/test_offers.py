@@ -2,7 +2,6 @@
 
 import asyncio
 from collections import Counter
-from contextlib import nullcontext
 
 import pytest
 
@@ -14,24 +13,12 @@ from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.queues import fetcher, handler_runner
 from quorate.hosts.queues.waits import Waits
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_attempts import now
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import fails_if, now, on_three_hosts, roles, with_and_without_bug
 from tests.scenarios import add_old_member
-
-with_and_without_bug = pytest.mark.parametrize("is_injected", [False, True])
-
-
-def fails_if(is_injected):
-    return pytest.raises(AssertionError) if is_injected else nullcontext()
 
 
 async def echo(value):
     return value
-
-
-async def roles(cluster):
-    leader = await cluster.leader()
-    return leader, *(host for host in cluster.hosts.values() if host is not leader)
 
 
 async def start_idle(beside, queue, handle=echo, **options):

@@ -7,37 +7,15 @@ from unittest.mock import patch
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.jobs import migration
 from quorate.core.machine.machine import Machine
 from tests.hosts.agents.runs.hosts import pause, set_clocks
-from tests.scenarios import FAST, run_scenario
+from tests.hosts.queues.support import on_three_hosts
 
 
 @dataclass
 class Page:
     text: str
-
-
-def on_three_hosts(test):
-    """The test gets the cluster, and a function that runs workers beside it."""
-
-    async def scenario():
-        tasks = []
-
-        def beside(work):
-            tasks.append(asyncio.ensure_future(work))
-            return tasks[-1]
-
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            try:
-                await test(cluster, beside)
-            finally:
-                for task in tasks:
-                    task.cancel()
-                await asyncio.gather(*tasks, return_exceptions=True)
-
-    return lambda: run_scenario(scenario())
 
 
 @on_three_hosts

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from quorate import Retry, Stage
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import on_three_hosts
 
 RETRY = Retry(3, on=OSError)
 ERRORS = {"listed": ConnectionError, "other": KeyError}

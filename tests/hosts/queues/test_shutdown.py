@@ -8,8 +8,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.queues.workers import REPORT_S, Workers
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.test_attempts import now
-from tests.hosts.queues.test_queues import on_three_hosts
+from tests.hosts.queues.support import now, on_three_hosts
 from tests.scenarios import FAST, run_scenario
 
 

@@ -7,35 +7,8 @@ import pytest
 import quorate
 from quorate import Child, Pool, Supervisor
 from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.queues.support import BROKEN, STARTS, Part
 from tests.scenarios import run_scenario
-
-STARTS, BROKEN = [], set()
-
-
-class Part(quorate.Agent):
-    restarts_max = 1
-
-    async def on_start(self):
-        STARTS.append(self.name.partition("/")[2])
-
-    async def on_activate(self):
-        if BROKEN & {self.life, self.name}:
-            raise RuntimeError("broken")
-
-    async def who(self, seconds=0):
-        await pause(seconds)
-        return self.name
-
-    async def refuse(self):
-        STARTS.append(self.name)
-        raise quorate.Overloaded(f"{self.name!r} has used up its quota")
-
-    async def about(self):
-        return self.life, self.host_id, dict(self.args)
-
-    async def double(self, number):
-        await pause(0.1 * (number % 3))
-        return 2 * number
 
 
 @pytest.fixture(autouse=True)

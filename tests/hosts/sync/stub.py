@@ -15,7 +15,7 @@ from typing import TypeVar, is_typeddict
 
 import quorate
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, is_facade
-from tests.readme.test_names import INSIDE
+from tests.readme.support import INSIDE
 from tests.tidy.source import ROOT
 
 PATH = ROOT / "quorate" / "sync.pyi"

@@ -12,7 +12,7 @@ from quorate.core.machine import commands
 from quorate.core.wire.ports import free_addresses
 from tests.hosts.client.world import Item, Shop, SoldOut
 from tests.hosts.sync import stub
-from tests.live.test_examples import wait_for
+from tests.live.examples_support import wait_for
 
 pytestmark = pytest.mark.xdist_group("sync")
 

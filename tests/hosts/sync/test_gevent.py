@@ -10,7 +10,7 @@ import pytest
 
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
-from tests.live.test_examples import EXAMPLES, asked, running, wait_for
+from tests.live.examples_support import EXAMPLES, asked, running, wait_for
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.xdist_group("gevent")

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorate.core.wire.ports import free_addresses
-from tests.live.test_examples import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
+from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.xdist_group("sync programs")

@@ -5,8 +5,8 @@ import re
 import signal
 
 from quorate.core.wire.ports import free_addresses
+from tests.live.examples_support import running, wait_for
 from tests.live.processes import HostProcess, wait_for_leader, words_of
-from tests.live.test_examples import running, wait_for
 
 TESTS_BETWEEN_KILLS = 8 if os.environ.get("QUORATE_SOAK") == "1" else 30
 

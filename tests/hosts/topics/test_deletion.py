@@ -10,7 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import deletion, members, rows, unsequenced
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
-from tests.hosts.topics.test_missed import is_told
+from tests.hosts.topics.support import is_told
 from tests.scenarios import run_scenario
 
 

@@ -15,23 +15,8 @@ from quorate.hosts.topics.consumer_groups import GroupConsumer
 from quorate.hosts.topics.topics import Topics
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, publish, scenario, values
+from tests.hosts.topics.support import dead, run_for, watch
 from tests.scenarios import FAST, run_scenario
-
-
-def watch(host, **options):
-    return host.topic("t").watch(group="g", after=0, **options)
-
-
-async def dead(host):
-    return [(one.message.value, one.attempts) for one in await host.topic("t").dead_letters()]
-
-
-async def run_for(seconds, *work):
-    tasks = [asyncio.ensure_future(one) for one in work]
-    await pause(seconds)
-    for task in tasks:
-        assert task.cancel(), task.exception()
-    await asyncio.wait(tasks)
 
 
 @scenario()

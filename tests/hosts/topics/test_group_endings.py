@@ -10,7 +10,7 @@ from quorate import Retry
 from quorate.hosts.topics import consumer_groups, rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario, values
-from tests.hosts.topics.test_group_attempts import dead, run_for, watch
+from tests.hosts.topics.support import dead, run_for, watch
 
 
 @scenario()

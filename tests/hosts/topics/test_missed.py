@@ -1,20 +1,14 @@
 """A consumer that misses dropped messages is told, wherever it started."""
 
-import asyncio
 from unittest.mock import patch
 
 import pytest
 
-import quorate
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.topics import Topics
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario, values
-
-
-async def is_told(watch):
-    with pytest.raises(quorate.Compacted):
-        await asyncio.wait_for(anext(watch), 10)
+from tests.hosts.topics.support import is_told
 
 
 @scenario()

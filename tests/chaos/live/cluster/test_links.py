@@ -14,7 +14,7 @@ from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
 from quorate.core.wire.ports import free_ports
 from tests.chaos.live.toxiproxy.conftest import echo, halt
-from tests.chaos.live.toxiproxy.test_server import dialled, rest_of, say
+from tests.chaos.live.toxiproxy.support import dialled, rest_of, say
 
 PAIR = ("a", "b")
 SOON_S = 60.0

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
@@ -14,8 +13,8 @@ from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, Toxip
 from quorate.chaos.live.toxiproxy.find import VERSION, ToxiproxyMissing
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from tests.chaos.live.toxiproxy.conftest import echo, halt
+from tests.chaos.live.toxiproxy.support import SOON_S, dialled, rest_of, say
 
-SOON_S = 60.0
 Scenario = Callable[[ToxiproxyServer, str], Awaitable[None]]
 
 
@@ -27,35 +26,6 @@ def told(binary: Path, scenario: Scenario) -> None:
             await scenario(server, upstream)
 
     asyncio.run(run())
-
-
-@asynccontextmanager
-async def dialled(
-    address: str,
-) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-    host, port = address.split(":")
-    reader, writer = await asyncio.open_connection(host, int(port))
-    try:
-        yield reader, writer
-    finally:
-        writer.close()
-        with suppress(ConnectionError):
-            await writer.wait_closed()
-
-
-async def say(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, data: bytes) -> bytes:
-    writer.write(data)
-    async with asyncio.timeout(SOON_S):
-        return await reader.readexactly(len(data))
-
-
-async def rest_of(reader: asyncio.StreamReader) -> bytes:
-    """What comes until the connection is over. A proxy that ends it before it has read all that was
-    sent to it resets it."""
-    async with asyncio.timeout(SOON_S):
-        with suppress(ConnectionResetError):
-            return await reader.read()
-    return b""
 
 
 def test_proxies_live_and_die(toxiproxy_binary: Path) -> None:

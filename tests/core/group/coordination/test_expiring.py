@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate import Then, put
 from quorate.core.machine.limits import EXPIRED_KEYS_MAX
-from tests.core.group.coordination.test_following import on_three
+from tests.core.group.coordination.support import on_three
 from tests.hosts.agents.runs.hosts import pause
 
 

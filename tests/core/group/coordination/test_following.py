@@ -5,18 +5,9 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group import mirror
+from tests.core.group.coordination.support import on_three
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import FAST, run_scenario
-
-
-def on_three(test):
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            await test(cluster, cluster.hosts["a"], cluster.hosts["b"])
-
-    return lambda: run_scenario(scenario())
 
 
 class Keeper(quorate.Agent):

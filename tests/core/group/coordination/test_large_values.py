@@ -3,12 +3,11 @@
 import asyncio
 from contextlib import suppress
 from dataclasses import replace
-from random import Random
 
 import pytest
 
 import quorate
-from quorate import Else, If, Then
+from quorate import Then
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group import large_values
 from quorate.core.machine import limits
@@ -16,6 +15,7 @@ from quorate.core.machine.commands import JOBS_VERSION, LARGE_VERSION
 from quorate.core.machine.large_values import LargeValues
 from quorate.core.machine.store import LARGE
 from quorate.core.raft.config import RaftConfig
+from tests.core.group.coordination.support import big, use_every_call
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, add_old_member, run_scenario
 
@@ -28,10 +28,6 @@ def small(monkeypatch):
     monkeypatch.setattr(large_values, "CHUNK_BYTES", 100)
     monkeypatch.setattr(limits, "UPLOAD_KEPT_MS", 12_000)
     monkeypatch.setattr(limits, "RELEASED_KEPT_MS", 7_000)
-
-
-def big(seed, size_bytes=1000):
-    return Random(seed).randbytes(size_bytes)
 
 
 def uploads(host):
@@ -50,38 +46,6 @@ async def nothing_is_left(cluster):
     await pause(limits.UPLOAD_KEPT_MS / 1000 + 2)
     for host in cluster.hosts.values():
         assert not uploads(host) and not host.machine._store.scan(LARGE)
-
-
-async def use_every_call(kv):
-    """Also run through a client, by `tests/hosts/client/test_large_values.py`."""
-    watch, copy = kv.watch("k/"), await kv.follow("k/")
-    await kv.put("k/1", big(1))
-    await kv.put("k/2", {"data": big(2)}, ttl=600, request_id="r")
-    assert await kv.get("k/1") == big(1) == (await anext(watch)).value
-    assert (await kv.get_record("k/2")).value == {"data": big(2)} == (await anext(watch)).value
-
-    with pytest.raises(quorate.CompareFailed):
-        await kv.cas("k/1", big(3), expected=big(2))
-    await kv.cas("k/1", big(3), expected=big(1), retry=2)
-    await kv.update("k/1", lambda data: data + b"!")
-    await kv.update("k/1", lambda data: data + b"?", request_id="u")
-    done = await kv.txn(
-        If(quorate.value("k/1") == big(3) + b"!?", quorate.value("k/2") != big(2)),
-        Then(quorate.put("k/3", big(4), ttl=600), quorate.get("k/1"), quorate.get_prefix("k/")),
-        Else(quorate.put("k/3", big(5))),
-    )
-    expected = {"k/1": big(3) + b"!?", "k/2": {"data": big(2)}, "k/3": big(4)}
-    assert done.succeeded and done.results[1].value == expected["k/1"]
-    assert {row.key: row.value for row in done.results[2]} == expected
-    assert await kv.get_many(expected) == expected
-    for reverse in (False, True):
-        assert {row.key: row.value async for row in kv.range("k/", reverse=reverse)} == expected
-    while copy.copy() != expected:
-        await pause(0.01)
-    copy.close()
-    with pytest.raises(quorate.UsageError, match="== or !="):
-        await kv.txn(If(quorate.value("k/1") < big(1)))
-    await kv.delete_prefix("k/")
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])

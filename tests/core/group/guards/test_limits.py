@@ -9,6 +9,7 @@ import quorate
 from quorate.core.group.guards import guards, local_quota
 from quorate.core.retry_policy import after_failure
 from tests.core.group.guards.hosts import cut_off, heal, now, scenario
+from tests.core.group.guards.support import is_free
 from tests.hosts.agents.runs.hosts import pause
 
 
@@ -25,14 +26,6 @@ async def greedy(limit, seconds):
             times.append(now())
     except quorate.Timeout:
         return times
-
-
-async def is_free(limit, amount):
-    try:
-        await limit.take(amount, wait=False)
-    except quorate.Overloaded:
-        return False
-    return True
 
 
 @scenario

@@ -10,8 +10,7 @@ import pytest
 import quorate
 from quorate.hosts.deploy_check.check import RunCheck
 from quorate.hosts.deploy_check.snapshot import Snapshot
-from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.test_children import (
+from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
     HERE,
@@ -27,6 +26,7 @@ from tests.hosts.agents.runs.test_children import (
     run_scenario,
     started,
 )
+from tests.hosts.agents.runs.hosts import pause
 
 
 async def failed_undo_shows(form=awaited, *, cancels=True):

@@ -7,8 +7,7 @@ import pytest
 
 import quorate
 from quorate.hosts.queues.job import Job
-from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.test_children import (
+from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
     HERE,
@@ -18,6 +17,7 @@ from tests.hosts.agents.runs.test_children import (
     replay,
     run_scenario,
 )
+from tests.hosts.agents.runs.hosts import pause
 
 
 async def child(agent, recipient, label):

@@ -4,13 +4,12 @@ import pytest
 
 import quorate
 from quorate.core.machine import commands
-from quorate.hosts.agents.runs import retention, rows
+from quorate.hosts.agents.runs import retention
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, counted_reads, writes_of
+from tests.hosts.agents.runs.support import ROUND_S, owners, parts_of
 from tests.hosts.deploy_check.clusters import running
 from tests.scenarios import run_scenario
-
-ROUND_S = 5
 
 
 class Worker(quorate.Agent):
@@ -21,17 +20,6 @@ class Worker(quorate.Agent):
 
 def expired_ms(host):
     return host.group.time.now_ms() - int(retention.KEPT_S * 1000) - 1000
-
-
-def parts_of(id_, count):
-    spaces = retention.PARTS
-    return [[commands.put(f"{id_}*{n}", b"", ns=spaces[n % len(spaces)])] for n in range(count)]
-
-
-def owners(host):
-    """Return the first part of each key that belongs to a run."""
-    spaces = (rows.RUNS, *retention.PARTS)
-    return {row.key.partition("*")[0] for ns in spaces for row in host.machine.kv_rows("", ns)}
 
 
 @pytest.mark.parametrize("hosts", [1, 3])

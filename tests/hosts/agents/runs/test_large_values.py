@@ -1,8 +1,6 @@
 """Large arguments, results and state survive kills, and are collected with their owner."""
 
 import asyncio
-from collections import Counter
-from random import Random
 
 import pytest
 
@@ -10,7 +8,6 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.versions import CommandVersions
-from quorate.core.machine import limits
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.directory.hosts import AgentHosts
@@ -19,23 +16,17 @@ from quorate.hosts.agents.runs import journal, retention
 from quorate.hosts.agents.state import buffer
 from quorate.hosts.model import envelope
 from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.agents.runs.support import (
+    CALLS,
+    SIZE_BYTES,
+    UNDONE,
+    blob,
+    short_waits,
+    uploads_left,
+)
 from tests.scenarios import FAST, run_scenario
 
-SIZE_BYTES = 1_050_000
-CALLS = Counter()
-UNDONE = []
-
-
-@pytest.fixture(autouse=True)
-def short_waits(monkeypatch):
-    monkeypatch.setattr(limits, "UPLOAD_KEPT_MS", 40_000)
-    monkeypatch.setattr(limits, "RELEASED_KEPT_MS", 2000)
-    CALLS.clear()
-    UNDONE.clear()
-
-
-def blob(seed, size_bytes=SIZE_BYTES):
-    return Random(seed).randbytes(size_bytes)
+__all__ = ["short_waits"]
 
 
 async def make(name, size_bytes=SIZE_BYTES):
@@ -46,12 +37,6 @@ async def make(name, size_bytes=SIZE_BYTES):
 
 async def undo(value):
     UNDONE.append(value)
-
-
-async def uploads_left(cluster, wait_s=10):
-    """Return how many large values each host has, once the released ones were collected."""
-    await pause(wait_s)
-    return {host.machine.statistics()["large_values"] for host in cluster.hosts.values()}
 
 
 class Files(quorate.Agent):

@@ -6,8 +6,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.test_children import (
+from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
     HERE,
@@ -19,6 +18,7 @@ from tests.hosts.agents.runs.test_children import (
     run_scenario,
     started_in_step,
 )
+from tests.hosts.agents.runs.hosts import pause
 
 
 def test_a_child_is_retried_although_its_id_is_a_prefix_of_a_finished_childs():

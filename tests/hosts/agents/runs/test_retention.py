@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-import quorate
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Refused, UsageError
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.versions import CommandVersions
@@ -12,21 +11,9 @@ from quorate.hosts.agents.runs import concurrency_keys, retention, rows
 from quorate.hosts.agents.runs.run import Run
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, writes_of
-from tests.hosts.agents.runs.test_cleanup import ROUND_S, owners, parts_of
+from tests.hosts.agents.runs.support import ROUND_S, Echo, owners, parts_of
 from tests.hosts.deploy_check.clusters import running
 from tests.scenarios import run_scenario
-
-
-class Echo(quorate.Agent):
-    @quorate.durable
-    async def echo(self, value, steps=1):
-        for number in range(steps):
-            value = await quorate.step(f"step {number}", lambda value=value: value)
-        return value
-
-    @quorate.durable
-    async def wait(self):
-        return await quorate.receive("go")
 
 
 def is_empty(host):

@@ -8,49 +8,9 @@ import pytest
 
 from quorate.core.errors import NotCommitted
 from quorate.hosts.agents.state.cleanup import Cleanup
-from quorate.hosts.agents.state.keys import NAMESPACE
-from tests.hosts.agents.state.test_commit import both, shown
-from tests.hosts.agents.state.world import Agent, Place, World, until
-
-
-def strong_keys(place: Place, agent: Agent) -> list[str]:
-    machine = place.host.group.machine
-    return [r.key for r in machine.kv_range(prefix=agent.progress.keys.prefix, ns=NAMESPACE)]
-
-
-def alive(place: Place, agent: Agent) -> list[str]:
-    """The keys of the scope in a host's replica, excluding tombstones."""
-    replica, core = place.plane.replica, place.states.shared.core
-    keys = replica.keys_under(core.name, agent.progress.keys.prefix)
-    return [key for key in keys if not replica.read(core.name, key).is_dead]
-
-
-async def filled(world: World) -> Agent:
-    agent = await world.agent()
-    for number in range(3):
-        await both(agent, number)
-    async with agent.turn():
-        for number in range(200):
-            await agent.state.put(f"k{number}", number)
-    assert strong_keys(agent.place, agent) and len(alive(agent.place, agent)) > 200
-    return agent
-
-
-async def cleaned_everywhere(world: World) -> None:
-    agent = await filled(world)
-    neighbour = await filled(world)
-    agent.state.close()
-    await agent.place.bindings.stop(agent.holder.name)
-    agent.place.states.on_died(agent.holder.name, agent.holder.life, keep_state=False)
-    await agent.place.states.cleanup.idle.wait()
-    for host_id in "abc":
-        place = world.place(host_id)
-        await until(place, lambda p=place: not strong_keys(p, agent))
-        try:
-            await until(place, lambda p=place: not alive(p, agent), 5.0)
-        finally:
-            assert len(alive(place, neighbour)) > 200 or host_id != "a"
-    assert (await shown(neighbour))["c"] == 30
+from tests.hosts.agents.state.commit_support import both, shown
+from tests.hosts.agents.state.support import alive, cleaned_everywhere, filled, strong_keys
+from tests.hosts.agents.state.world import World, until
 
 
 def test_a_dead_agents_keys_go_on_every_host(world: World) -> None:

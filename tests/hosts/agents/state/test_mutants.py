@@ -13,8 +13,7 @@ from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.quota import StateUsage
 from quorate.hosts.agents.state.recovery import Gathered, Recovery
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from tests.hosts.agents.state.test_cleanup import cleaned_everywhere
-from tests.hosts.agents.state.test_commit import (
+from tests.hosts.agents.state.commit_support import (
     Doubt,
     after,
     both,
@@ -22,7 +21,8 @@ from tests.hosts.agents.state.test_commit import (
     fenced_leaves_nothing,
     shown,
 )
-from tests.hosts.agents.state.test_recovery import counted_once, reached_one_other
+from tests.hosts.agents.state.recovery_support import counted_once, reached_one_other
+from tests.hosts.agents.state.support import cleaned_everywhere
 from tests.hosts.agents.state.world import World
 from tests.scenarios import run_scenario
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, OutcomeUnknown
-from tests.hosts.agents.state.test_commit import Doubt
+from tests.hosts.agents.state.commit_support import Doubt
 from tests.hosts.agents.state.world import Agent, World
 
 KEYS = ("k1", "k2", "k3")

@@ -12,7 +12,7 @@ from quorate.core.errors import Overloaded
 from quorate.hosts.agents.state import redo
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
 from quorate.hosts.agents.state.progress import Progress
-from tests.hosts.agents.state.test_commit import after, both, shown
+from tests.hosts.agents.state.commit_support import after, both, shown
 from tests.hosts.agents.state.world import Agent, Place, until
 from tests.scenarios import FAST, run_scenario
 

@@ -1,0 +1,38 @@
+"""Code that is shared by the tests of this folder."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+SOON_S = 60.0
+
+
+@asynccontextmanager
+async def dialled(
+    address: str,
+) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    host, port = address.split(":")
+    reader, writer = await asyncio.open_connection(host, int(port))
+    try:
+        yield reader, writer
+    finally:
+        writer.close()
+        with suppress(ConnectionError):
+            await writer.wait_closed()
+
+
+async def say(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, data: bytes) -> bytes:
+    writer.write(data)
+    async with asyncio.timeout(SOON_S):
+        return await reader.readexactly(len(data))
+
+
+async def rest_of(reader: asyncio.StreamReader) -> bytes:
+    """What comes until the connection is over. A proxy that ends it before it has read all that was
+    sent to it resets it."""
+    async with asyncio.timeout(SOON_S):
+        with suppress(ConnectionResetError):
+            return await reader.read()
+    return b""

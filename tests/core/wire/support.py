@@ -1,0 +1,11 @@
+"""Code that is shared by the tests of this folder."""
+
+from __future__ import annotations
+
+import resource
+
+GROWTH_BYTES_MAX = 64 << 20
+
+
+def rss_bytes() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024

@@ -1,0 +1,9 @@
+"""Fixtures for the tests of the adapters."""
+
+import pytest
+
+
+@pytest.fixture
+def run(quorate_cluster):
+    """Run `scenario(host)`."""
+    return lambda scenario: quorate_cluster.run(scenario(quorate_cluster.hosts["a"]), timeout=3000)

@@ -1,0 +1,13 @@
+"""Code that is shared by the tests of this folder."""
+
+from __future__ import annotations
+
+import tarfile
+from pathlib import Path
+
+ARCHIVES = sorted(Path(__file__).parent.glob("data-*.tar.xz"))
+
+
+def unpack(archive: Path, folder: Path) -> None:
+    with tarfile.open(archive) as tar:
+        tar.extractall(folder, filter="data")
