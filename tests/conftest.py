@@ -22,7 +22,7 @@ from hypothesis import Phase, settings
 from hypothesis.internal.conjecture import providers
 
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import fair_time, slow_tests
+from tests import async_tests, fair_time, slow_tests
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
 PHASES = [phase for phase in Phase if phase is not Phase.explain]
@@ -40,7 +40,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_configure():
+def pytest_configure(config):
+    config.pluginmanager.register(async_tests)
     slow_tests.selected_parts(os.environ)  # refuse a wrong value before anything is collected
 
 

@@ -14,6 +14,8 @@ import pytest
 from quorate.bench.peers import http_load
 from quorate.bench.peers.dialects import DIALECTS
 
+pytestmark = pytest.mark.runner(run=asyncio.run)
+
 ORDER = {"in_flight": 4, "keys": 8, "value_bytes": 16, "warmup_s": 0.0, "seconds": 0.05}
 
 
@@ -91,49 +93,37 @@ def test_an_absent_key_at_the_gateway_is_no_value() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(DIALECTS))
-def test_a_load_keeps_its_connections_and_reads_what_it_wrote(name: str) -> None:
-    async def scenario() -> None:
-        async with serving(FakeServer()) as fake, http_load.session(4) as http:
-            order = {**ORDER, "dialect": name, "urls": [fake.url]}
-            put = http_load.operation({**order, "op": "put"}, http)
-            await asyncio.gather(*map(put, range(32)))
-            assert len(fake.data) == 8
-            assert fake.connections <= 4
-            get = http_load.operation({**order, "op": "get"}, http)
-            found = await asyncio.gather(*map(get, range(8)))
-            assert set(found) == set(fake.data.values())
-
-    asyncio.run(scenario())
+async def test_a_load_keeps_its_connections_and_reads_what_it_wrote(name: str) -> None:
+    async with serving(FakeServer()) as fake, http_load.session(4) as http:
+        order = {**ORDER, "dialect": name, "urls": [fake.url]}
+        put = http_load.operation({**order, "op": "put"}, http)
+        await asyncio.gather(*map(put, range(32)))
+        assert len(fake.data) == 8
+        assert fake.connections <= 4
+        get = http_load.operation({**order, "op": "get"}, http)
+        found = await asyncio.gather(*map(get, range(8)))
+        assert set(found) == set(fake.data.values())
 
 
 @pytest.mark.parametrize("name", sorted(DIALECTS))
-def test_reading_nothing_is_an_error_and_no_fast_success(name: str) -> None:
-    async def scenario() -> None:
-        async with serving(FakeServer()) as fake:
-            order = {**ORDER, "op": "get", "dialect": name, "urls": [fake.url]}
-            done = await http_load.load(order)
-            assert done["ops"] == 0
-            assert done["errors"] >= 4
-
-    asyncio.run(scenario())
+async def test_reading_nothing_is_an_error_and_no_fast_success(name: str) -> None:
+    async with serving(FakeServer()) as fake:
+        order = {**ORDER, "op": "get", "dialect": name, "urls": [fake.url]}
+        done = await http_load.load(order)
+        assert done["ops"] == 0
+        assert done["errors"] >= 4
 
 
-def test_a_refusal_is_an_error_with_what_was_said() -> None:
-    async def scenario() -> None:
-        async with serving(FakeServer(refuses=True)) as fake:
-            order = {**ORDER, "op": "put", "dialect": "admin", "urls": [fake.url]}
-            done = await http_load.load(order)
-            assert done["ops"] == 0
-            assert "503" in done["error"]
-            assert "no quorum" in done["error"]
-
-    asyncio.run(scenario())
+async def test_a_refusal_is_an_error_with_what_was_said() -> None:
+    async with serving(FakeServer(refuses=True)) as fake:
+        order = {**ORDER, "op": "put", "dialect": "admin", "urls": [fake.url]}
+        done = await http_load.load(order)
+        assert done["ops"] == 0
+        assert "503" in done["error"]
+        assert "no quorum" in done["error"]
 
 
-def test_a_post_answers_its_json() -> None:
-    async def scenario() -> None:
-        async with serving(FakeServer()) as fake:
-            order: dict[str, Any] = {"url": fake.url, "path": "/v3/maintenance/status", "body": {}}
-            assert (await http_load.post(order))["leader"] == "7"
-
-    asyncio.run(scenario())
+async def test_a_post_answers_its_json() -> None:
+    async with serving(FakeServer()) as fake:
+        order: dict[str, Any] = {"url": fake.url, "path": "/v3/maintenance/status", "body": {}}
+        assert (await http_load.post(order))["leader"] == "7"

@@ -12,6 +12,8 @@ from quorate.bench.peers import redis_load
 from quorate.bench.peers.redis_load import Waited
 from quorate.bench.peers.resp import Connection, Decoder, RespError, connect, encoded
 
+pytestmark = pytest.mark.runner(run=asyncio.run)
+
 ORDER = {"in_flight": 4, "keys": 8, "value_bytes": 16, "warmup_s": 0.0, "seconds": 0.05}
 
 
@@ -108,53 +110,41 @@ def test_bytes_that_are_no_answer_are_refused(wire: bytes) -> None:
         Decoder().feed(wire)
 
 
-def test_answers_find_their_commands_and_a_refusal_breaks_nothing_else() -> None:
-    async def scenario() -> None:
-        async with connected(FakeRedis()) as connection:
-            written = connection.send(b"SET", b"k", b"v")
-            refused = connection.send(b"FLUSH")
-            read, absent = connection.send(b"GET", b"k"), connection.send(b"GET", b"x")
-            assert await written == "OK"
-            with pytest.raises(RespError, match="unknown command"):
-                await refused
-            assert (await read, await absent) == (b"v", None)
-
-    asyncio.run(scenario())
+async def test_answers_find_their_commands_and_a_refusal_breaks_nothing_else() -> None:
+    async with connected(FakeRedis()) as connection:
+        written = connection.send(b"SET", b"k", b"v")
+        refused = connection.send(b"FLUSH")
+        read, absent = connection.send(b"GET", b"k"), connection.send(b"GET", b"x")
+        assert await written == "OK"
+        with pytest.raises(RespError, match="unknown command"):
+            await refused
+        assert (await read, await absent) == (b"v", None)
 
 
-def test_a_broken_connection_ends_everything_that_waits_and_comes_after() -> None:
-    async def scenario() -> None:
-        async with connected(FakeRedis()) as connection:
-            waiting = [connection.send(b"NONSENSE"), connection.send(b"GET", b"k")]
-            found = await asyncio.gather(*waiting, return_exceptions=True)
-            assert [type(error) for error in found] == [ConnectionError, ConnectionError]
-            with pytest.raises(ConnectionError, match="not an answer"):
-                await connection.send(b"GET", b"k")
-
-    asyncio.run(scenario())
+async def test_a_broken_connection_ends_everything_that_waits_and_comes_after() -> None:
+    async with connected(FakeRedis()) as connection:
+        waiting = [connection.send(b"NONSENSE"), connection.send(b"GET", b"k")]
+        found = await asyncio.gather(*waiting, return_exceptions=True)
+        assert [type(error) for error in found] == [ConnectionError, ConnectionError]
+        with pytest.raises(ConnectionError, match="not an answer"):
+            await connection.send(b"GET", b"k")
 
 
-def test_writes_that_come_while_one_waits_share_the_next_wait() -> None:
-    async def scenario() -> None:
-        fake = FakeRedis(replicas=1)
-        async with connected(fake) as connection:
-            waited = Waited(connection, 1)
-            await asyncio.gather(*(waited.send(b"SET", b"k%d" % n, b"v") for n in range(50)))
-            await waited.send(b"SET", b"last", b"v")
-        assert len(fake.data) == 51
-        assert fake.commands.count(b"WAIT") == 2
-        assert fake.commands[-1] == b"WAIT"
-
-    asyncio.run(scenario())
+async def test_writes_that_come_while_one_waits_share_the_next_wait() -> None:
+    fake = FakeRedis(replicas=1)
+    async with connected(fake) as connection:
+        waited = Waited(connection, 1)
+        await asyncio.gather(*(waited.send(b"SET", b"k%d" % n, b"v") for n in range(50)))
+        await waited.send(b"SET", b"last", b"v")
+    assert len(fake.data) == 51
+    assert fake.commands.count(b"WAIT") == 2
+    assert fake.commands[-1] == b"WAIT"
 
 
-def test_a_write_that_no_replica_has_is_an_error_and_not_a_fast_success() -> None:
-    async def scenario() -> None:
-        async with connected(FakeRedis(replicas=0)) as connection:
-            with pytest.raises(RespError, match="0 of 1 replicas"):
-                await Waited(connection, 1).send(b"SET", b"k", b"v")
-
-    asyncio.run(scenario())
+async def test_a_write_that_no_replica_has_is_an_error_and_not_a_fast_success() -> None:
+    async with connected(FakeRedis(replicas=0)) as connection:
+        with pytest.raises(RespError, match="0 of 1 replicas"):
+            await Waited(connection, 1).send(b"SET", b"k", b"v")
 
 
 def test_a_synced_write_needs_a_replica_and_not_only_the_primary() -> None:
@@ -168,27 +158,21 @@ def test_a_synced_write_needs_a_replica_and_not_only_the_primary() -> None:
 
 
 @pytest.mark.parametrize("replicas", [0, 1])
-def test_a_load_reads_what_it_wrote_waited_for_or_not(replicas: int) -> None:
-    async def scenario() -> None:
-        fake = FakeRedis()
-        async with connected(fake) as connection:
-            order = {**ORDER, "op": "put", "replicas": replicas}
-            put = redis_load.operation(order, [connection])
-            await asyncio.gather(*map(put, range(32)))
-            assert len(fake.data) == 8
-            assert (b"WAIT" in fake.commands) is bool(replicas)
-            get = redis_load.operation({**ORDER, "op": "get"}, [connection])
-            assert set(await asyncio.gather(*map(get, range(8)))) == set(fake.data.values())
-
-    asyncio.run(scenario())
+async def test_a_load_reads_what_it_wrote_waited_for_or_not(replicas: int) -> None:
+    fake = FakeRedis()
+    async with connected(fake) as connection:
+        order = {**ORDER, "op": "put", "replicas": replicas}
+        put = redis_load.operation(order, [connection])
+        await asyncio.gather(*map(put, range(32)))
+        assert len(fake.data) == 8
+        assert (b"WAIT" in fake.commands) is bool(replicas)
+        get = redis_load.operation({**ORDER, "op": "get"}, [connection])
+        assert set(await asyncio.gather(*map(get, range(8)))) == set(fake.data.values())
 
 
-def test_reading_nothing_is_an_error_and_the_servers_words_come_as_a_table() -> None:
-    async def scenario() -> None:
-        async with serving(FakeRedis()) as fake:
-            done = await redis_load.load({**ORDER, "op": "get", "address": fake.address})
-            assert (done["ops"], done["error"]) == (0, "LookupError: no such key")
-            said = await redis_load.info({"address": fake.address, "section": "replication"})
-            assert said == {"slave0": "ip=127.0.0.1,state=online"}
-
-    asyncio.run(scenario())
+async def test_reading_nothing_is_an_error_and_the_servers_words_come_as_a_table() -> None:
+    async with serving(FakeRedis()) as fake:
+        done = await redis_load.load({**ORDER, "op": "get", "address": fake.address})
+        assert (done["ops"], done["error"]) == (0, "LookupError: no such key")
+        said = await redis_load.info({"address": fake.address, "section": "replication"})
+        assert said == {"slave0": "ip=127.0.0.1,state=online"}

@@ -149,16 +149,14 @@ def test_a_process_that_does_not_start_is_quoted(tmp_path: Path) -> None:
         asyncio.run(Child.start("a", command, log=tmp_path / "stderr"))
 
 
-def test_an_order_that_is_not_answered_ends_by_its_deadline(tmp_path: Path) -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_an_order_that_is_not_answered_ends_by_its_deadline(tmp_path: Path) -> None:
     silent = 'import sys; print(\'{"k": "ready"}\', flush=True); sys.stdin.read()'
 
-    async def scenario() -> None:
-        child = await Child.start("a", [sys.executable, "-c", silent], log=tmp_path / "stderr")
-        try:
-            with pytest.raises(ChildFailed, match="did not answer 'load'"):
-                await child.call("load", timeout_s=0.05)
-        finally:
-            await child.kill()
-        assert not child.alive
-
-    asyncio.run(scenario())
+    child = await Child.start("a", [sys.executable, "-c", silent], log=tmp_path / "stderr")
+    try:
+        with pytest.raises(ChildFailed, match="did not answer 'load'"):
+            await child.call("load", timeout_s=0.05)
+    finally:
+        await child.kill()
+    assert not child.alive

@@ -15,6 +15,8 @@ from quorate.bench.load import paced as paced_module
 from quorate.bench.load.bursts import BURST_CALLS, bursts, cost_ns
 from quorate.bench.load.paced import IN_FLIGHT_MAX_OPS, paced, paced_in_a_row
 
+pytestmark = pytest.mark.runner(run=asyncio.run)
+
 MS = 1_000_000
 
 
@@ -25,32 +27,27 @@ def ticking(step_ns: int) -> Iterator[int]:
         yield now
 
 
-def test_calls_that_never_wait_do_not_starve_the_loop() -> None:
-    async def scenario() -> None:
-        turns = 0
-        done = asyncio.Event()
+async def test_calls_that_never_wait_do_not_starve_the_loop() -> None:
+    turns = 0
+    done = asyncio.Event()
 
-        async def beside() -> None:
-            nonlocal turns
-            while not done.is_set():
-                turns += 1
-                await asyncio.sleep(0)
+    async def beside() -> None:
+        nonlocal turns
+        while not done.is_set():
+            turns += 1
+            await asyncio.sleep(0)
 
-        async def call(_: int) -> None:
-            return None
+    async def call(_: int) -> None:
+        return None
 
-        other = asyncio.create_task(beside())
-        clock = ticking(MS)
-        load = await bursts(
-            call, range(640), warmup_s=0.01, seconds=0.1, clock_ns=lambda: next(clock)
-        )
-        done.set()
-        await other
-        assert load.ops % BURST_CALLS == 0
-        assert load.ops > 0
-        assert turns >= load.ops // BURST_CALLS
-
-    asyncio.run(scenario())
+    other = asyncio.create_task(beside())
+    clock = ticking(MS)
+    load = await bursts(call, range(640), warmup_s=0.01, seconds=0.1, clock_ns=lambda: next(clock))
+    done.set()
+    await other
+    assert load.ops % BURST_CALLS == 0
+    assert load.ops > 0
+    assert turns >= load.ops // BURST_CALLS
 
 
 def test_what_completes_in_the_warm_up_is_not_counted() -> None:
@@ -69,18 +66,13 @@ def test_what_completes_in_the_warm_up_is_not_counted() -> None:
     assert 0.95 <= window_s <= 1.05
 
 
-def test_a_failing_call_is_an_error_and_no_operation() -> None:
-    async def scenario() -> None:
-        async def call(n: int) -> None:
-            raise ValueError(f"no {n}")
+async def test_a_failing_call_is_an_error_and_no_operation() -> None:
+    async def call(n: int) -> None:
+        raise ValueError(f"no {n}")
 
-        clock = ticking(MS)
-        load = await bursts(
-            call, range(8), warmup_s=0.0, seconds=0.02, clock_ns=lambda: next(clock)
-        )
-        assert (load.ops, load.errors > 0, load.error) == (0, True, "ValueError: no 0")
-
-    asyncio.run(scenario())
+    clock = ticking(MS)
+    load = await bursts(call, range(8), warmup_s=0.0, seconds=0.02, clock_ns=lambda: next(clock))
+    assert (load.ops, load.errors > 0, load.error) == (0, True, "ValueError: no 0")
 
 
 def test_the_generators_own_cost_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -90,32 +82,29 @@ def test_the_generators_own_cost_is_measured(monkeypatch: pytest.MonkeyPatch) ->
     assert 3000 < asyncio.run(cost_ns(0.02)) < 3300  # two readings for each burst
 
 
-def test_a_pace_is_kept_though_the_operations_are_slow() -> None:
-    async def scenario() -> None:
-        begun: list[int] = []
-        never = asyncio.Event()
+async def test_a_pace_is_kept_though_the_operations_are_slow() -> None:
+    begun: list[int] = []
+    never = asyncio.Event()
 
-        async def operation(n: int) -> None:
-            begun.append(n)
-            if n % 2:
-                return
-            async with asyncio.timeout(0.05):
-                await never.wait()
+    async def operation(n: int) -> None:
+        begun.append(n)
+        if n % 2:
+            return
+        async with asyncio.timeout(0.05):
+            await never.wait()
 
-        loop = asyncio.get_running_loop()  # its time leaves out what others take from this process
-        done = await paced(
-            operation,
-            per_s=1000,
-            warmup_s=0.0,
-            seconds=0.1,
-            clock_ns=lambda: int(loop.time() * 1e9),
-        )
-        assert begun == list(range(len(begun)))
-        assert 60 <= len(begun) <= 100  # on a slow machine the last tick may come late
-        assert done.missed == 0
-        assert done.load.errors == len([n for n in begun if n % 2 == 0])
-
-    asyncio.run(scenario())
+    loop = asyncio.get_running_loop()  # its time leaves out what others take from this process
+    done = await paced(
+        operation,
+        per_s=1000,
+        warmup_s=0.0,
+        seconds=0.1,
+        clock_ns=lambda: int(loop.time() * 1e9),
+    )
+    assert begun == list(range(len(begun)))
+    assert 60 <= len(begun) <= 100  # on a slow machine the last tick may come late
+    assert done.missed == 0
+    assert done.load.errors == len([n for n in begun if n % 2 == 0])
 
 
 class Time:
@@ -166,38 +155,32 @@ def test_what_cannot_begin_is_counted_as_missed(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("generate", [paced, paced_in_a_row])
-def test_what_waited_for_a_stall_is_charged_for_it(generate: Any) -> None:
+async def test_what_waited_for_a_stall_is_charged_for_it(generate: Any) -> None:
     """A closed loop would have one slow sample; here all that was due meanwhile is slow."""
 
-    async def scenario() -> None:
-        time = Time()
-        done = await generate(
-            time.stall,
-            per_s=1000,
-            warmup_s=0.0,
-            seconds=1.0,
-            clock_ns=time.clock_ns,
-            sleep=time.sleep,
-        )
-        assert (done.load.ops, done.missed, done.load.errors) == (1000, 0, 0)
-        assert done.load.latency.max_ns >= 500 * MS
-        assert done.load.latency.percentile(75) >= 200 * MS
-        assert done.load.latency.percentile(45) <= 2 * MS
-
-    asyncio.run(scenario())
+    time = Time()
+    done = await generate(
+        time.stall,
+        per_s=1000,
+        warmup_s=0.0,
+        seconds=1.0,
+        clock_ns=time.clock_ns,
+        sleep=time.sleep,
+    )
+    assert (done.load.ops, done.missed, done.load.errors) == (1000, 0, 0)
+    assert done.load.latency.max_ns >= 500 * MS
+    assert done.load.latency.percentile(75) >= 200 * MS
+    assert done.load.latency.percentile(45) <= 2 * MS
 
 
-def test_a_rate_beyond_what_is_possible_is_missed_and_not_thinned_out() -> None:
-    async def scenario() -> None:
-        clock = ticking(MS)
+async def test_a_rate_beyond_what_is_possible_is_missed_and_not_thinned_out() -> None:
+    clock = ticking(MS)
 
-        async def operation(n: int) -> None:
-            return None
+    async def operation(n: int) -> None:
+        return None
 
-        done = await paced_in_a_row(
-            operation, per_s=10_000, warmup_s=0.1, seconds=0.4, clock_ns=lambda: next(clock)
-        )
-        assert done.load.ops + done.missed == 4000
-        assert done.missed > 3000
-
-    asyncio.run(scenario())
+    done = await paced_in_a_row(
+        operation, per_s=10_000, warmup_s=0.1, seconds=0.4, clock_ns=lambda: next(clock)
+    )
+    assert done.load.ops + done.missed == 4000
+    assert done.missed > 3000

@@ -36,40 +36,38 @@ async def in_terminal(typed, *words, **environment):
     return process.returncode, out.decode(), errors.decode()
 
 
-def test_slow_broken_off_and_refused_answers(tmp_path, monkeypatch):
-    async def scenario():
-        async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
-            args = {"model": MODEL, "instructions": "You help."}
-            chat = host.agents.get(quorate.ai.Chat, "chat", args=args)
-            provider.then("one two three", hold_after=1)
-            answer = chat.say("slow")
-            assert await anext(answer) == "one "
-            provider.release()
-            assert (await answer).usage.output_tokens == 3
-            slow = provider.requests.pop()
-            assert "You help." in str(slow.body["system"])
+@pytest.mark.runner(run=asyncio.run)
+async def test_slow_broken_off_and_refused_answers(tmp_path, monkeypatch):
+    async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
+        args = {"model": MODEL, "instructions": "You help."}
+        chat = host.agents.get(quorate.ai.Chat, "chat", args=args)
+        provider.then("one two three", hold_after=1)
+        answer = chat.say("slow")
+        assert await anext(answer) == "one "
+        provider.release()
+        assert (await answer).usage.output_tokens == 3
+        slow = provider.requests.pop()
+        assert "You help." in str(slow.body["system"])
 
-            provider.then("green tea is good", break_after=2).then("green leaves")
-            tokens = [token async for token in chat.say("broken")]
-            assert tokens[:2] == ["green ", "tea "] and standing(tokens) == ["green ", "leaves"]
-            first, again = provider.requests
-            assert first == again and first.key not in ("", slow.key)
+        provider.then("green tea is good", break_after=2).then("green leaves")
+        tokens = [token async for token in chat.say("broken")]
+        assert tokens[:2] == ["green ", "tea "] and standing(tokens) == ["green ", "leaves"]
+        first, again = provider.requests
+        assert first == again and first.key not in ("", slow.key)
 
-            for status in (429, 529, 500, 529):  # more than the client's own attempts
-                provider.then(status=status)
-            provider.then("at last").then(status=401)
-            assert (await chat.say("busy")).output == "at last"
-            provider.requests.clear()
-            with pytest.raises(quorate.AgentError, match=r"401.*authentication_error"):
-                await chat.say("refused")
-            assert len(provider.requests) == 1
-            assert [one.text for one in await chat.history()][::2] == ["slow", "broken", "busy"]
+        for status in (429, 529, 500, 529):  # more than the client's own attempts
+            provider.then(status=status)
+        provider.then("at last").then(status=401)
+        assert (await chat.say("busy")).output == "at last"
+        provider.requests.clear()
+        with pytest.raises(quorate.AgentError, match=r"401.*authentication_error"):
+            await chat.say("refused")
+        assert len(provider.requests) == 1
+        assert [one.text for one in await chat.history()][::2] == ["slow", "broken", "busy"]
 
-            lost = host.agents.get(quorate.ai.Chat, "lost", args={"model": "nobody:nothing"})
-            with pytest.raises(quorate.UsageError, match="'nobody:nothing' cannot be used"):
-                await lost.say("x")
-
-    asyncio.run(scenario())
+        lost = host.agents.get(quorate.ai.Chat, "lost", args={"model": "nobody:nothing"})
+        with pytest.raises(quorate.UsageError, match="'nobody:nothing' cannot be used"):
+            await lost.say("x")
 
 
 def test_a_tool_of_an_mcp_server_is_approved_in_the_terminal(tmp_path, monkeypatch):
@@ -203,7 +201,8 @@ def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tm
     asyncio.run(main())
 
 
-def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, monkeypatch):
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, monkeypatch):
     from tests.hosts.ai.requests_support import Advice, is_pair
 
     def ask_blocking(address):
@@ -212,21 +211,18 @@ def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, monkeypat
             assert reply.finish_reason == "length"
             assert is_pair(client.agents.get("advice").say("length"))
 
-    async def scenario():
-        async with host_and_provider(tmp_path, monkeypatch) as (host, _):
-            address = host.admin_address
-            await host.agents.start(Advice, "advice")
-            async with quorate.connect(address, timeout=MAX_WAIT_S) as client:
-                run = await client.runs.start(client.agents.get(Advice, "advice").say("length"))
-                assert (await run).finish_reason == "length"
-                assert is_pair(await client.runs.get(run.id))
-                *_, end = [event async for event in quorate.ai.events_of(client.runs.get(run.id))]
-                assert end.reply.finish_reason == "length"
-            await asyncio.to_thread(ask_blocking, address)
-            async with httpx.AsyncClient(timeout=MAX_WAIT_S, trust_env=False) as http:
-                described = (await http.get(f"http://{address}/v1/runs/{run.id}")).json()
-                assert is_pair(described["answer"]) and described["answer_note"] == "length"
-            shown = await in_terminal("stop\nlength\n", "advice", "--admin", address)
-            assert shown == (0, "re stop\nre length\n", "(the reply was cut off: length)\n")
-
-    asyncio.run(scenario())
+    async with host_and_provider(tmp_path, monkeypatch) as (host, _):
+        address = host.admin_address
+        await host.agents.start(Advice, "advice")
+        async with quorate.connect(address, timeout=MAX_WAIT_S) as client:
+            run = await client.runs.start(client.agents.get(Advice, "advice").say("length"))
+            assert (await run).finish_reason == "length"
+            assert is_pair(await client.runs.get(run.id))
+            *_, end = [event async for event in quorate.ai.events_of(client.runs.get(run.id))]
+            assert end.reply.finish_reason == "length"
+        await asyncio.to_thread(ask_blocking, address)
+        async with httpx.AsyncClient(timeout=MAX_WAIT_S, trust_env=False) as http:
+            described = (await http.get(f"http://{address}/v1/runs/{run.id}")).json()
+            assert is_pair(described["answer"]) and described["answer_note"] == "length"
+        shown = await in_terminal("stop\nlength\n", "advice", "--admin", address)
+        assert shown == (0, "re stop\nre length\n", "(the reply was cut off: length)\n")

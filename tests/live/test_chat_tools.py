@@ -45,7 +45,8 @@ def test_a_tool_of_an_mcp_server_waits_for_approval(as_capability, tmp_path):
     run_real(scenario())
 
 
-def test_the_provider_gets_a_valid_history_after_a_failed_answer(tmp_path, monkeypatch):
+@pytest.mark.runner(run=run_real)
+async def test_the_provider_gets_a_valid_history_after_a_failed_answer(tmp_path, monkeypatch):
     from quorate.ai import Chat
     from tests.hosts.ai.models import pay
 
@@ -54,17 +55,14 @@ def test_the_provider_gets_a_valid_history_after_a_failed_answer(tmp_path, monke
         model = MODEL
         tools = (pay,)
 
-    async def scenario():
-        async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
-            chat = host.agents.get(Shop, "shop")
-            provider.then("Paying.", tool=("pay", {"cents": 5})).then(status=401)
-            with pytest.raises(quorate.AgentError, match="401"):
-                await chat.say("Pay, please.")
-            await chat.say("Is it paid?")
-            messages = provider.requests[-1].body["messages"]
-            assert [one["role"] for one in messages] == ["user", "assistant", "user"]
-            result, question = messages[2]["content"]
-            assert result["tool_use_id"] == messages[1]["content"][-1]["id"]
-            assert "receipt-5" in str(result["content"]) and question["text"] == "Is it paid?"
-
-    run_real(scenario())
+    async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
+        chat = host.agents.get(Shop, "shop")
+        provider.then("Paying.", tool=("pay", {"cents": 5})).then(status=401)
+        with pytest.raises(quorate.AgentError, match="401"):
+            await chat.say("Pay, please.")
+        await chat.say("Is it paid?")
+        messages = provider.requests[-1].body["messages"]
+        assert [one["role"] for one in messages] == ["user", "assistant", "user"]
+        result, question = messages[2]["content"]
+        assert result["tool_use_id"] == messages[1]["content"][-1]["id"]
+        assert "receipt-5" in str(result["content"]) and question["text"] == "Is it paid?"

@@ -221,23 +221,19 @@ def test_an_operator_checks_a_cluster_and_then_sees_the_suspended_run(tmp_path, 
     asyncio.run(scenario())
 
 
-def test_clients_are_told_which_class_is_missing(tmp_path, capsys, monkeypatch):
+@pytest.mark.runner(run=asyncio.run)
+async def test_clients_are_told_which_class_is_missing(tmp_path, capsys, monkeypatch):
     # The host answers at the deadline, and on a busy machine more than a second after it.
     monkeypatch.setattr("quorate.hosts.cli.client.SLACK_S", 60)
     monkeypatch.setattr("quorate.hosts.client.pending_call.GRACE_S", 60)
 
-    async def scenario():
-        async with host_with(tmp_path) as host:
-            await host.agents.start(shop.Other, "other")
-        async with host_with(tmp_path, shop.Order) as host:
-            await host.agents.ready()
-            async with quorate.connect(host.admin_address, token=TOKEN) as client:
-                with pytest.raises(quorate.Timeout, match=f"no host has the class '{SHOP}:Other'"):
-                    await client.agents.get("other").options(timeout=2).wait()
-            words = (
-                f"agent call other wait --admin {host.admin_address} --token {TOKEN} --timeout 2"
-            )
-            assert await asyncio.to_thread(main, words.split()) == 1
-            assert "former_kinds" in capsys.readouterr().err
-
-    asyncio.run(scenario())
+    async with host_with(tmp_path) as host:
+        await host.agents.start(shop.Other, "other")
+    async with host_with(tmp_path, shop.Order) as host:
+        await host.agents.ready()
+        async with quorate.connect(host.admin_address, token=TOKEN) as client:
+            with pytest.raises(quorate.Timeout, match=f"no host has the class '{SHOP}:Other'"):
+                await client.agents.get("other").options(timeout=2).wait()
+        words = f"agent call other wait --admin {host.admin_address} --token {TOKEN} --timeout 2"
+        assert await asyncio.to_thread(main, words.split()) == 1
+        assert "former_kinds" in capsys.readouterr().err

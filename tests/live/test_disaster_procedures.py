@@ -97,29 +97,27 @@ async def recover_a_host_that_is_behind(cluster, features):
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_every_feature_works_after_each_procedure(tmp_path, monkeypatch, size):
+@pytest.mark.runner(run=run_real)
+async def test_every_feature_works_after_each_procedure(tmp_path, monkeypatch, size):
     monkeypatch.setattr("tests.scenarios.SCENARIO_S", 600)
 
-    async def scenario():
-        features = Features()
-        async with quorate.Cluster.local(size, folder=tmp_path / "first", **SETTINGS) as cluster:
+    features = Features()
+    async with quorate.Cluster.local(size, folder=tmp_path / "first", **SETTINGS) as cluster:
 
-            async def check():
+        async def check():
 
-                await settle(cluster)
-                await features.round(*cluster.hosts.values())
+            await settle(cluster)
+            await features.round(*cluster.hosts.values())
 
-            await make_history(cluster, features)
-            await replace_a_disk(cluster, features)
-            await check()
-            await move_all_folders(cluster, tmp_path / "moved")
-            await check()
-            survivor = await recover_a_host_that_is_behind(cluster, features)
-            await check()
-            for name in ("c", "y"):  # one under the name of a lost member
-                await join(cluster, survivor, name)
-            await check()
-            await restore(cluster, tmp_path / "restored", 8 - size)
-            await check()
-
-    run_real(scenario())
+        await make_history(cluster, features)
+        await replace_a_disk(cluster, features)
+        await check()
+        await move_all_folders(cluster, tmp_path / "moved")
+        await check()
+        survivor = await recover_a_host_that_is_behind(cluster, features)
+        await check()
+        for name in ("c", "y"):  # one under the name of a lost member
+            await join(cluster, survivor, name)
+        await check()
+        await restore(cluster, tmp_path / "restored", 8 - size)
+        await check()

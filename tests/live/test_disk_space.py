@@ -14,7 +14,7 @@ from quorate.core.storage import copier, rewrite
 from quorate.hosts.datadir import compaction, free_pages, usage
 from tests.hosts.admin.served import run
 from tests.hosts.client.world import until
-from tests.scenarios import FAST, run_real, run_scenario
+from tests.scenarios import FAST, run_real
 
 MIB = 1 << 20
 
@@ -178,29 +178,26 @@ def test_usage_names_the_owners_and_adds_up(monkeypatch):
     run(scenario)
 
 
-def test_compaction_on_demand_waits_for_the_lock_and_for_room(monkeypatch):
-    async def scenario(host, http, base):
-        await waste(host)
-        async with host.lock(compaction.LOCK):
-            with pytest.raises(Timeout, match="another host holds the lock"):
-                await host.runtime.compactor.compact(0.1)
-            await until(lambda: not host.machine.lock(compaction.LOCK).waiters)
-        with monkeypatch.context() as patch:
-            patch.setattr(rewrite, "free_bytes", lambda path: MIB)
-            with pytest.raises(StorageFull, match="1 MiB are free"):
-                await host.request("disk.compact")
-        await host.kv.put("still", "serving")
-        assert "state" in await command(host, "compact")
-        assert host.statistics()["disk"]["freed_bytes_total"] > 3 * MIB
+@pytest.mark.runner(run=run)
+async def test_compaction_on_demand_waits_for_the_lock_and_for_room(
+    host, http, base, /, monkeypatch
+):
+    await waste(host)
+    async with host.lock(compaction.LOCK):
+        with pytest.raises(Timeout, match="another host holds the lock"):
+            await host.runtime.compactor.compact(0.1)
+        await until(lambda: not host.machine.lock(compaction.LOCK).waiters)
+    with monkeypatch.context() as patch:
+        patch.setattr(rewrite, "free_bytes", lambda path: MIB)
+        with pytest.raises(StorageFull, match="1 MiB are free"):
+            await host.request("disk.compact")
+    await host.kv.put("still", "serving")
+    assert "state" in await command(host, "compact")
+    assert host.statistics()["disk"]["freed_bytes_total"] > 3 * MIB
 
-    run(scenario)
 
-
-def test_a_simulated_host_has_no_files():
-    async def scenario():
-        async with VirtualCluster.local(1) as cluster:
-            host = cluster.hosts["a"]
-            assert await host.request("disk.compact") == {"files": []}
-            assert (await host.request("disk.usage"))["file_bytes"] == {}
-
-    run_scenario(scenario())
+async def test_a_simulated_host_has_no_files():
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        assert await host.request("disk.compact") == {"files": []}
+        assert (await host.request("disk.usage"))["file_bytes"] == {}

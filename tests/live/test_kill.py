@@ -44,31 +44,31 @@ def test_nothing_acknowledged_is_lost_or_doubled_by_kills(
     assert kills >= KILLS_PER_ROUND
 
 
-def test_the_check_finds_a_cluster_that_forgot_and_one_that_wrote_twice(tmp_path: Path) -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_check_finds_a_cluster_that_forgot_and_one_that_wrote_twice(
+    tmp_path: Path,
+) -> None:
     """The control of the test above: all folders are thrown away while everybody is dead, and a key
     that a writer wrote once is written again."""
 
-    async def scenario() -> None:
-        async with FailoverScenario(tmp_path, admin="127.0.0.1:0") as arena:
-            await arena.start_load(32, RATE / 32)
-            await arena.wait_for(lambda: arena.ledger.acked_count > 300, 20, "some load")
-            assert all(verdict.held for verdict in await arena.verify())
+    async with FailoverScenario(tmp_path, admin="127.0.0.1:0") as arena:
+        await arena.start_load(32, RATE / 32)
+        await arena.wait_for(lambda: arena.ledger.acked_count > 300, 20, "some load")
+        assert all(verdict.held for verdict in await arena.verify())
 
-            writer = next(w for w in arena.ledger.acked if not w.endswith(COUNTER_MARK))
-            again = value_of(writer, 0)
-            async with AdminClient(arena.admins["a"], None, 5) as client:
-                await client.ask("PUT", path("kv", key_of(writer, 0)), body=again)
-            assert [verdict.duplicated for verdict in await arena.verify()] == [1, 1, 1]
+        writer = next(w for w in arena.ledger.acked if not w.endswith(COUNTER_MARK))
+        again = value_of(writer, 0)
+        async with AdminClient(arena.admins["a"], None, 5) as client:
+            await client.ask("PUT", path("kv", key_of(writer, 0)), body=again)
+        assert [verdict.duplicated for verdict in await arena.verify()] == [1, 1, 1]
 
-            for host_id in arena.hosts:
-                await arena.kill(host_id)
-                shutil.rmtree(arena.lab.data_of(host_id))
-            await asyncio.gather(*map(arena.start, arena.hosts))
-            await arena.wait_for_leader()
-            for verdict in await arena.verify():
-                assert verdict.lost >= 300
-
-    asyncio.run(scenario())
+        for host_id in arena.hosts:
+            await arena.kill(host_id)
+            shutil.rmtree(arena.lab.data_of(host_id))
+        await asyncio.gather(*map(arena.start, arena.hosts))
+        await arena.wait_for_leader()
+        for verdict in await arena.verify():
+            assert verdict.lost >= 300
 
 
 async def round_of_kills(folder: Path, rng: random.Random, seed: int) -> int:

@@ -21,12 +21,10 @@ def remembers(state, *, store):
     return {"log": ["noted" * 200]}
 
 
-def test_conformance_through_an_async_client(three_hosts):
-    async def main():
-        async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
-            await check_conformance(QuorateSaver(cluster, namespace="async"))
-
-    asyncio.run(main())
+@pytest.mark.runner(run=asyncio.run)
+async def test_conformance_through_an_async_client(three_hosts):
+    async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
+        await check_conformance(QuorateSaver(cluster, namespace="async"))
 
 
 @pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="runs with QUORATE_SOAK=1")
@@ -35,15 +33,13 @@ def test_conformance_through_a_blocking_client(three_hosts):
         asyncio.run(check_conformance(QuorateSaver(cluster, namespace="blocking")))
 
 
-def test_blocking_calls_from_other_threads_use_an_async_client(three_hosts):
-    async def main():
-        async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
-            graph = chain(remembers).compile(QuorateSaver(cluster), store=QuorateStore(cluster))
-            await graph.ainvoke({"log": [1]}, thread("mixed"))
-            done = await asyncio.to_thread(graph.invoke, {"log": [2]}, thread("mixed"))
-            assert done["log"][::2] == [1, 2]
-
-    asyncio.run(main())
+@pytest.mark.runner(run=asyncio.run)
+async def test_blocking_calls_from_other_threads_use_an_async_client(three_hosts):
+    async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
+        graph = chain(remembers).compile(QuorateSaver(cluster), store=QuorateStore(cluster))
+        await graph.ainvoke({"log": [1]}, thread("mixed"))
+        done = await asyncio.to_thread(graph.invoke, {"log": [2]}, thread("mixed"))
+        assert done["log"][::2] == [1, 2]
 
 
 @pytest.mark.parametrize("kind", ["host", "client"])

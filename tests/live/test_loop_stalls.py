@@ -10,6 +10,8 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 import quorate
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
@@ -56,18 +58,16 @@ async def blocked(folder: Path, peers: dict[str, str]) -> None:
         await asyncio.gather(b.kill(), c.kill())
 
 
-def test_a_blocking_method_costs_its_neighbours_time_and_nothing_else(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        peers = dict(zip("abc", free_addresses(3), strict=True))
-        words = [sys.executable, __file__, str(tmp_path), json.dumps(peers)]
-        child = await asyncio.create_subprocess_exec(*words, env=child_environment())
-        try:
-            await asyncio.wait_for(blocked(tmp_path, peers), MAX_WAIT_S)
-        finally:
-            child.kill()
-            await child.wait()
-
-    asyncio.run(scenario())
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_blocking_method_costs_its_neighbours_time_and_nothing_else(tmp_path: Path) -> None:
+    peers = dict(zip("abc", free_addresses(3), strict=True))
+    words = [sys.executable, __file__, str(tmp_path), json.dumps(peers)]
+    child = await asyncio.create_subprocess_exec(*words, env=child_environment())
+    try:
+        await asyncio.wait_for(blocked(tmp_path, peers), MAX_WAIT_S)
+    finally:
+        child.kill()
+        await child.wait()
 
 
 async def be_blocked(folder: Path, peers: dict[str, str]) -> None:

@@ -44,18 +44,16 @@ def test_it_votes_if_seals_are_ignored(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("hosts", "crash"), [(1, True), (3, True), (3, False)])
-def test_a_cluster_comes_back_after_every_folder_changed_its_owner(tmp_path, hosts, crash):
-    async def scenario():
-        async with Cluster.local(hosts, folder=tmp_path, **FAST) as cluster:
-            await cluster.hosts["a"].kv.put("key", 1, timeout=30, retry=9)
-            for host_id in cluster.peers:
-                await (cluster.kill if crash else cluster.stop_host)(host_id)
-            for path in tmp_path.rglob("*"):
-                os.chown(path, os.getuid(), os.getgid())
-                path.chmod(path.stat().st_mode | 0o060)
-            for host_id in list(cluster.peers)[: hosts if crash else 2]:
-                await cluster.restart(host_id)
-            await cluster.ready(30)
-            assert await cluster.hosts["a"].kv.get("key", timeout=30) == 1
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_a_cluster_comes_back_after_every_folder_changed_its_owner(tmp_path, hosts, crash):
+    async with Cluster.local(hosts, folder=tmp_path, **FAST) as cluster:
+        await cluster.hosts["a"].kv.put("key", 1, timeout=30, retry=9)
+        for host_id in cluster.peers:
+            await (cluster.kill if crash else cluster.stop_host)(host_id)
+        for path in tmp_path.rglob("*"):
+            os.chown(path, os.getuid(), os.getgid())
+            path.chmod(path.stat().st_mode | 0o060)
+        for host_id in list(cluster.peers)[: hosts if crash else 2]:
+            await cluster.restart(host_id)
+        await cluster.ready(30)
+        assert await cluster.hosts["a"].kv.get("key", timeout=30) == 1

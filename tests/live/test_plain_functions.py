@@ -128,16 +128,14 @@ def test_a_timed_out_thread_counts_against_concurrency(tmp_path, monkeypatch, in
         gate.set()
 
 
-def test_errors_of_a_thread_reach_the_caller():
-    async def main():
-        for function in (sys.exit, iter(()).__next__):
-            with pytest.raises(RuntimeError, match="it raised S"):
-                await call_function(function)
-        with pytest.raises(RuntimeError, match="no running event loop") as caught:
-            await call_in_thread(asyncio.get_running_loop)
-        assert "async def" in caught.value.__notes__[0]
-
-    asyncio.run(main())
+@pytest.mark.runner(run=asyncio.run)
+async def test_errors_of_a_thread_reach_the_caller():
+    for function in (sys.exit, iter(()).__next__):
+        with pytest.raises(RuntimeError, match="it raised S"):
+            await call_function(function)
+    with pytest.raises(RuntimeError, match="no running event loop") as caught:
+        await call_in_thread(asyncio.get_running_loop)
+    assert "async def" in caught.value.__notes__[0]
 
 
 def test_a_call_that_is_cancelled_while_it_waits_for_a_thread_never_runs(monkeypatch):

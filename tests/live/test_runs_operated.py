@@ -7,6 +7,7 @@ import shlex
 from contextlib import asynccontextmanager, suppress
 
 import aiohttp
+import pytest
 
 import quorate
 from quorate.hosts.cli.main import main
@@ -33,64 +34,62 @@ async def office(folder):
         yield host, await host.agents.start(Office, "office")
 
 
-def test_the_command_and_the_events(tmp_path, capsys):
-    async def scenario():
-        async with office(tmp_path) as (host, _):
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_command_and_the_events(tmp_path, capsys):
+    async with office(tmp_path) as (host, _):
 
-            async def typed(line, code=0):
-                where = f"--admin {host.admin_address} --token {TOKEN} --timeout 60"
-                ended = await asyncio.to_thread(main, shlex.split(f"run {line} {where}"))
-                shown = "".join(capsys.readouterr())
-                assert ended == code, shown
-                return shown
+        async def typed(line, code=0):
+            where = f"--admin {host.admin_address} --token {TOKEN} --timeout 60"
+            ended = await asyncio.to_thread(main, shlex.split(f"run {line} {where}"))
+            shown = "".join(capsys.readouterr())
+            assert ended == code, shown
+            return shown
 
-            assert await typed("""start office report '"tea"' 300000 --request-id r/1""") == "r/1\n"
-            await typed("send r/1 approved false")
-            assert (await typed("watch r/1", 1)).endswith("say b: null\nfailed: not wanted\n")
-            assert "more with --after r/1" in await typed("list 'r/*' --status failed --limit 1")
-            assert "it has draft, say a" in await typed("retry r/1 drift", 2)
-            await typed("retry r/1 'say b'")
-            await typed("send r/1 approved true")
-            await typed("watch r/1")
-            await typed("""start office report '"tea"' --request-id r2""")
-            await typed("cancel r2")
-            await typed("watch r2", 1)
-            await typed("retry r2")
-            await typed("send r2 approved true")
-            assert (await typed("watch r2")).endswith('done: "tea"\n')
-            newest = "list --order newest --agent office --since 1.5 --limit 1"
-            first = json.loads(await typed(f"{newest} --json"))
-            assert first["runs"][0]["id"] == "r2"
-            assert "r/1" in await typed(f"{newest} --after {first['after']}")
-            assert "not a cursor" in await typed(f"{newest} --after r2", 2)
-            assert re.search(r"done:? +2\n", await typed("count --agent office"))
-            assert json.loads(await typed("count --until 1 --json"))["done"] == 0
-            assert await typed("pieces r2") == '"a"\n"b"\n'
-            assert json.loads(await typed("get r2 --json"))["answer"] == "tea"
-            assert "no run 'r3'" in await typed("watch r3", 1)
-            assert "not a callable agent method" in await typed("start office options", 2)
-            await typed("schedule daily office report 1 --every '0 7 * * *' --tz Asia/Tokyo")
-            assert "T22:00:00Z" in await typed("schedules")
-            assert "cron expression" in await typed("schedule x office report --every often", 2)
-            await typed("forget daily")
-            assert await typed("schedules") == "no schedules\n"
+        assert await typed("""start office report '"tea"' 300000 --request-id r/1""") == "r/1\n"
+        await typed("send r/1 approved false")
+        assert (await typed("watch r/1", 1)).endswith("say b: null\nfailed: not wanted\n")
+        assert "more with --after r/1" in await typed("list 'r/*' --status failed --limit 1")
+        assert "it has draft, say a" in await typed("retry r/1 drift", 2)
+        await typed("retry r/1 'say b'")
+        await typed("send r/1 approved true")
+        await typed("watch r/1")
+        await typed("""start office report '"tea"' --request-id r2""")
+        await typed("cancel r2")
+        await typed("watch r2", 1)
+        await typed("retry r2")
+        await typed("send r2 approved true")
+        assert (await typed("watch r2")).endswith('done: "tea"\n')
+        newest = "list --order newest --agent office --since 1.5 --limit 1"
+        first = json.loads(await typed(f"{newest} --json"))
+        assert first["runs"][0]["id"] == "r2"
+        assert "r/1" in await typed(f"{newest} --after {first['after']}")
+        assert "not a cursor" in await typed(f"{newest} --after r2", 2)
+        assert re.search(r"done:? +2\n", await typed("count --agent office"))
+        assert json.loads(await typed("count --until 1 --json"))["done"] == 0
+        assert await typed("pieces r2") == '"a"\n"b"\n'
+        assert json.loads(await typed("get r2 --json"))["answer"] == "tea"
+        assert "no run 'r3'" in await typed("watch r3", 1)
+        assert "not a callable agent method" in await typed("start office options", 2)
+        await typed("schedule daily office report 1 --every '0 7 * * *' --tz Asia/Tokyo")
+        assert "T22:00:00Z" in await typed("schedules")
+        assert "cron expression" in await typed("schedule x office report --every often", 2)
+        await typed("forget daily")
+        assert await typed("schedules") == "no schedules\n"
 
-            api, known = f"http://{host.admin_address}/v1/", {"Authorization": f"Bearer {TOKEN}"}
-            async with aiohttp.ClientSession(api, headers=known) as http:
+        api, known = f"http://{host.admin_address}/v1/", {"Authorization": f"Bearer {TOKEN}"}
+        async with aiohttp.ClientSession(api, headers=known) as http:
 
-                async def events(path, last, method="GET", body=None):
-                    headers = {"Last-Event-ID": last, "Accept": "text/event-stream"}
-                    headers |= {"Idempotency-Key": "r2", "Request-Timeout": "60"}
-                    async with http.request(method, path, json=body, headers=headers) as answer:
-                        return re.findall(r"id: (\d+)\n.*\ndata: (.*)", await answer.text())
+            async def events(path, last, method="GET", body=None):
+                headers = {"Last-Event-ID": last, "Accept": "text/event-stream"}
+                headers |= {"Idempotency-Key": "r2", "Request-Timeout": "60"}
+                async with http.request(method, path, json=body, headers=headers) as answer:
+                    return re.findall(r"id: (\d+)\n.*\ndata: (.*)", await answer.text())
 
-                steps = await events("runs/r2/watch", "0")
-                assert len(steps) == 3 and await events("runs/r2/watch", steps[0][0]) == steps[1:]
-                assert await events("runs/r2/pieces", "1") == [("2", '"b"')]
-                call = {"method": "report", "args": ["tea"]}
-                assert await events("agents/office/call", "1", "POST", call) == [("2", '"b"')]
-
-    asyncio.run(scenario())
+            steps = await events("runs/r2/watch", "0")
+            assert len(steps) == 3 and await events("runs/r2/watch", steps[0][0]) == steps[1:]
+            assert await events("runs/r2/pieces", "1") == [("2", '"b"')]
+            call = {"method": "report", "args": ["tea"]}
+            assert await events("agents/office/call", "1", "POST", call) == [("2", '"b"')]
 
 
 def test_the_page(tmp_path):

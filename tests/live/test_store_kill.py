@@ -206,27 +206,25 @@ async def wiped(folder: Path) -> None:
         await town.close()
 
 
-def test_the_check_finds_a_host_that_forgot(tmp_path: Path) -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_check_finds_a_host_that_forgot(tmp_path: Path) -> None:
     """The control: everybody's stores are thrown away at once."""
 
-    async def scenario() -> None:
-        town = Town(tmp_path)
-        try:
-            for host in HOSTS:
-                await town.start(host)
-            await town.until(lambda: len(town.ready) == 3, "not everybody started")
-            await town.order("load")
-            await town.until(lambda: len(town.held) > 50, "some updates")
-            for host in HOSTS:
-                await town.kill(host)
-                shutil.rmtree(tmp_path / host / "stores")
-            for host in HOSTS:
-                await town.start(host)
-            await town.until(lambda: len(town.ready) == 3, "not everybody came back")
-            await town.converge()
-            with pytest.raises(AssertionError, match="lost"):
-                town.verdict()
-        finally:
-            await town.close()
-
-    asyncio.run(scenario())
+    town = Town(tmp_path)
+    try:
+        for host in HOSTS:
+            await town.start(host)
+        await town.until(lambda: len(town.ready) == 3, "not everybody started")
+        await town.order("load")
+        await town.until(lambda: len(town.held) > 50, "some updates")
+        for host in HOSTS:
+            await town.kill(host)
+            shutil.rmtree(tmp_path / host / "stores")
+        for host in HOSTS:
+            await town.start(host)
+        await town.until(lambda: len(town.ready) == 3, "not everybody came back")
+        await town.converge()
+        with pytest.raises(AssertionError, match="lost"):
+            town.verdict()
+    finally:
+        await town.close()

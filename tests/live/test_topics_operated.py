@@ -9,59 +9,58 @@ import time
 from contextlib import suppress
 
 import aiohttp
+import pytest
 
 import quorate
 from quorate import sync
 from quorate.hosts.cli.main import main
 
 
-def test_the_command_and_the_events(tmp_path, capsys):
-    async def scenario():
-        settings = {"admin": "127.0.0.1:0", "timeout_s": 60}
-        async with asyncio.timeout(600), quorate.Host.open(tmp_path / "a", **settings) as host:
-            await host.ready(120)
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_command_and_the_events(tmp_path, capsys):
+    settings = {"admin": "127.0.0.1:0", "timeout_s": 60}
+    async with asyncio.timeout(600), quorate.Host.open(tmp_path / "a", **settings) as host:
+        await host.ready(120)
 
-            async def typed(line, code=0):
-                words = shlex.split(f"topic {line} --admin {host.admin_address} --timeout 60")
-                ended = await asyncio.to_thread(main, words)
-                shown = "".join(capsys.readouterr())
-                assert ended == code, shown
-                return shown
+        async def typed(line, code=0):
+            words = shlex.split(f"topic {line} --admin {host.admin_address} --timeout 60")
+            ended = await asyncio.to_thread(main, words)
+            shown = "".join(capsys.readouterr())
+            assert ended == code, shown
+            return shown
 
-            for _ in range(2):
-                await typed("publish a/b paid.1 1 --consistency strong --request-id r")
-            await typed("publish a/b sent.1 --consistency strong")
-            await typed("publish c s --consistency strong")
-            assert await typed("publish a/b paid.2 2") == "eventual, at a\n"
-            assert await typed("watch a/b 'paid.*' --after 0 --count 2") == "paid.1: 1\npaid.2: 2\n"
-            assert await typed("list --limit 1") == "a/b\nmore with --after a/b\n"
-            assert await typed("list --after a/b") == "c\n"
-            assert json.loads(await typed("set a/b --ttl 9000 --json"))["ttl"] == 9000
-            billing = host.topic("a/b").watch(group="billing", after=0, retry=1)
-            await anext(billing)
-            await billing.fail(ValueError("no address"))
-            assert "ValueError: no address" in await typed("dead-letters a/b --group billing")
-            (letter,) = json.loads(await typed("dead-letters a/b --json"))["dead_letters"]
-            assert (letter["value"], letter["message_id"]) == (1, "r")
-            assert await typed(f"dead-letters a/b --after {letter['id']}") == "no dead letters\n"
-            assert "invalid dead letter ID" in await typed("retry a/b 7", 2)
-            assert await typed(f"retry a/b {letter['id']}") == "retried\n"
-            assert (await anext(billing)).id == "r"
-            assert "billing" in await typed("info a/b")
-            assert await typed("forget a/b billing") == "forgotten\n"
-            assert "takes the cursor" in await typed("watch a/b --after soon", 2)
-            assert "contains a star" in await typed("publish a/b 'x*'", 2)
+        for _ in range(2):
+            await typed("publish a/b paid.1 1 --consistency strong --request-id r")
+        await typed("publish a/b sent.1 --consistency strong")
+        await typed("publish c s --consistency strong")
+        assert await typed("publish a/b paid.2 2") == "eventual, at a\n"
+        assert await typed("watch a/b 'paid.*' --after 0 --count 2") == "paid.1: 1\npaid.2: 2\n"
+        assert await typed("list --limit 1") == "a/b\nmore with --after a/b\n"
+        assert await typed("list --after a/b") == "c\n"
+        assert json.loads(await typed("set a/b --ttl 9000 --json"))["ttl"] == 9000
+        billing = host.topic("a/b").watch(group="billing", after=0, retry=1)
+        await anext(billing)
+        await billing.fail(ValueError("no address"))
+        assert "ValueError: no address" in await typed("dead-letters a/b --group billing")
+        (letter,) = json.loads(await typed("dead-letters a/b --json"))["dead_letters"]
+        assert (letter["value"], letter["message_id"]) == (1, "r")
+        assert await typed(f"dead-letters a/b --after {letter['id']}") == "no dead letters\n"
+        assert "invalid dead letter ID" in await typed("retry a/b 7", 2)
+        assert await typed(f"retry a/b {letter['id']}") == "retried\n"
+        assert (await anext(billing)).id == "r"
+        assert "billing" in await typed("info a/b")
+        assert await typed("forget a/b billing") == "forgotten\n"
+        assert "takes the cursor" in await typed("watch a/b --after soon", 2)
+        assert "contains a star" in await typed("publish a/b 'x*'", 2)
 
-            first = json.loads(await typed("watch a/b --after 0 --count 1 --json"))
-            url = f"http://{host.admin_address}/v1/topics/a%2Fb/watch?after=0"
-            async with (
-                aiohttp.ClientSession(headers={"Last-Event-ID": first["cursor"]}) as http,
-                http.get(url) as events,
-            ):
-                await events.content.readuntil(b"event: message\n")
-                assert b"sent.1" in await events.content.readline()
-
-    asyncio.run(scenario())
+        first = json.loads(await typed("watch a/b --after 0 --count 1 --json"))
+        url = f"http://{host.admin_address}/v1/topics/a%2Fb/watch?after=0"
+        async with (
+            aiohttp.ClientSession(headers={"Last-Event-ID": first["cursor"]}) as http,
+            http.get(url) as events,
+        ):
+            await events.content.readuntil(b"event: message\n")
+            assert b"sent.1" in await events.content.readline()
 
 
 def test_dead_letters_through_the_sync_api_and_a_client(tmp_path):

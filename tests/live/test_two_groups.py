@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 import quorate
 from quorate import Cluster, Host
 from tests.scenarios import FAST, run_real
@@ -19,34 +21,32 @@ async def refuse_each_other(old: Host, new: list[Host]) -> None:
         await asyncio.sleep(0.05)
 
 
-def test_old_hosts_and_restored_ones_never_mix(tmp_path: Path) -> None:
+@pytest.mark.runner(run=run_real)
+async def test_old_hosts_and_restored_ones_never_mix(tmp_path: Path) -> None:
     """One host of the old cluster still runs where the new ones expect a host of that name."""
 
-    async def scenario() -> None:
-        async with Cluster.local(3, folder=tmp_path / "old", **FAST) as old:
-            a, b, c = old.hosts.values()
-            await a.store("carts").put("ann", "old", wait_for=3)
-            await a.backup(tmp_path / "all.backup")
-            await old.kill(a)
-            await old.kill(c)
-            folders = [tmp_path / "new" / name for name in "abc"]
-            quorate.restore(tmp_path / "all.backup", folders, peers=old.peers)
-            new = [Host(f.name, data=f, peers=old.peers, **FAST) for f in folders if f.name != "b"]
-            try:
-                for host in new:
-                    await host.start()
-                for host in new:
-                    await host.ready(120)
-                await refuse_each_other(b, new)
-                await new[0].kv.put("only", "new")
-                await new[0].store("carts").put("ann", "new", wait_for=2)
-                await b.store("carts").put("bob", "old")
-                await asyncio.sleep(1)
-                assert await b.store("carts").get("ann") == "old"
-                assert await new[0].store("carts").get("bob") is None
-                assert await b.kv.get("only", level="local") is None
-            finally:
-                for host in new:
-                    await host.stop(hand_over=False)
-
-    run_real(scenario())
+    async with Cluster.local(3, folder=tmp_path / "old", **FAST) as old:
+        a, b, c = old.hosts.values()
+        await a.store("carts").put("ann", "old", wait_for=3)
+        await a.backup(tmp_path / "all.backup")
+        await old.kill(a)
+        await old.kill(c)
+        folders = [tmp_path / "new" / name for name in "abc"]
+        quorate.restore(tmp_path / "all.backup", folders, peers=old.peers)
+        new = [Host(f.name, data=f, peers=old.peers, **FAST) for f in folders if f.name != "b"]
+        try:
+            for host in new:
+                await host.start()
+            for host in new:
+                await host.ready(120)
+            await refuse_each_other(b, new)
+            await new[0].kv.put("only", "new")
+            await new[0].store("carts").put("ann", "new", wait_for=2)
+            await b.store("carts").put("bob", "old")
+            await asyncio.sleep(1)
+            assert await b.store("carts").get("ann") == "old"
+            assert await new[0].store("carts").get("bob") is None
+            assert await b.kv.get("only", level="local") is None
+        finally:
+            for host in new:
+                await host.stop(hand_over=False)

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import pytest
+
 from quorate.core.wire import Mesh, SharedSecret, WireLimits
 from quorate.core.wire.ports import free_addresses
 
@@ -51,42 +53,40 @@ async def within(seconds: float, condition: Any, what: str) -> float:
     return loop.time() - start
 
 
-def test_a_killed_process_and_a_frozen_one() -> None:
-    async def scenario() -> None:
-        a, b = free_addresses(2)
-        echoes: list[Any] = []
-        mesh = Mesh(
-            host_id="a",
-            cluster_id="live",
-            listen=a,
-            peers={"b": b},
-            on_message=lambda peer, message: echoes.append(message),
-            auth=SECRET,
-            limits=LIMITS,
-        )
-        await mesh.start()
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_killed_process_and_a_frozen_one() -> None:
+    a, b = free_addresses(2)
+    echoes: list[Any] = []
+    mesh = Mesh(
+        host_id="a",
+        cluster_id="live",
+        listen=a,
+        peers={"b": b},
+        on_message=lambda peer, message: echoes.append(message),
+        auth=SECRET,
+        limits=LIMITS,
+    )
+    await mesh.start()
 
-        def both_ways() -> bool:
-            return mesh.is_up("b") and bool(mesh.reachability()["b"]["inbound"])
+    def both_ways() -> bool:
+        return mesh.is_up("b") and bool(mesh.reachability()["b"]["inbound"])
 
-        try:
-            with child(b, a) as process:
-                await within(10, both_ways, "the first process")
-                os.kill(process.pid, signal.SIGKILL)
-                await within(1, lambda: not mesh.is_up("b"), "the kill shows")
-                assert not mesh.send("b", {})
-            with child(b, a) as process:
-                await within(10, both_ways, "the restart")
-                assert mesh.send("b", {"n": 1})
-                await within(2, lambda: echoes, "an echo")
-                os.kill(process.pid, signal.SIGSTOP)
-                await within(4, lambda: not mesh.is_up("b"), "the freeze shows")
-                os.kill(process.pid, signal.SIGCONT)
-                await within(4, both_ways, "the thaw shows")
-                assert mesh.send("b", {"n": 2})
-                await within(2, lambda: len(echoes) == 2, "an echo after the thaw")
-                assert echoes == [{"n": 1, "echo": True}, {"n": 2, "echo": True}]
-        finally:
-            await mesh.close()
-
-    asyncio.run(scenario())
+    try:
+        with child(b, a) as process:
+            await within(10, both_ways, "the first process")
+            os.kill(process.pid, signal.SIGKILL)
+            await within(1, lambda: not mesh.is_up("b"), "the kill shows")
+            assert not mesh.send("b", {})
+        with child(b, a) as process:
+            await within(10, both_ways, "the restart")
+            assert mesh.send("b", {"n": 1})
+            await within(2, lambda: echoes, "an echo")
+            os.kill(process.pid, signal.SIGSTOP)
+            await within(4, lambda: not mesh.is_up("b"), "the freeze shows")
+            os.kill(process.pid, signal.SIGCONT)
+            await within(4, both_ways, "the thaw shows")
+            assert mesh.send("b", {"n": 2})
+            await within(2, lambda: len(echoes) == 2, "an echo after the thaw")
+            assert echoes == [{"n": 1, "echo": True}, {"n": 2, "echo": True}]
+    finally:
+        await mesh.close()

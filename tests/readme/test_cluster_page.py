@@ -50,14 +50,12 @@ def test_the_options_in_the_table_are_those_of_the_command(
     assert named and named <= there
 
 
-def test_the_metrics_are_there(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Host("a", data=tmp_path, admin="127.0.0.1:0", agents=["*"]) as host:
-            await host.ready()
-            await host.store("carts").put("ann", 1)
-            answer = await asyncio.to_thread(urlopen, f"http://{host.admin_address}/metrics")
-            text = answer.read().decode()
-        named = set(re.findall(r"`(quorate_\w+)`", PAGE))
-        assert named and named <= set(re.findall(r"^# TYPE (\w+)", text, flags=re.MULTILINE))
-
-    asyncio.run(scenario())
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_metrics_are_there(tmp_path: Path) -> None:
+    async with Host("a", data=tmp_path, admin="127.0.0.1:0", agents=["*"]) as host:
+        await host.ready()
+        await host.store("carts").put("ann", 1)
+        answer = await asyncio.to_thread(urlopen, f"http://{host.admin_address}/metrics")
+        text = answer.read().decode()
+    named = set(re.findall(r"`(quorate_\w+)`", PAGE))
+    assert named and named <= set(re.findall(r"^# TYPE (\w+)", text, flags=re.MULTILINE))

@@ -6,6 +6,8 @@ import dataclasses
 import re
 from typing import Any
 
+import pytest
+
 from quorate import Host
 from quorate.hosts.settings.config import Settings
 from tests.hosts.admin.served import (
@@ -22,10 +24,8 @@ def test_what_is_said_to_guard_something_is_a_setting() -> None:
     assert named and named <= {one.name for one in dataclasses.fields(Settings)}
 
 
-def test_the_counters_are_there() -> None:
-    async def scenario(host: Host, http: Any, url: str) -> None:
-        text = await (await http.get(f"{url}/metrics")).text()
-        for name in re.findall(r"`(quorate_\w+)`", PAGE):
-            assert f"\n{name}{{" in text, name
-
-    run(scenario)
+@pytest.mark.runner(run=run)
+async def test_the_counters_are_there(host: Host, http: Any, url: str, /) -> None:
+    text = await (await http.get(f"{url}/metrics")).text()
+    for name in re.findall(r"`(quorate_\w+)`", PAGE):
+        assert f"\n{name}{{" in text, name

@@ -138,14 +138,12 @@ def test_a_kill_ends_the_whole_process_group(tmp_path: Path) -> None:
     wait_for_exit(asyncio.run(scenario()))
 
 
-def test_a_child_that_ignores_stop_is_killed(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        child = await Child.spawn("a", ["sleep", "600"], log=tmp_path / "log")
-        with pytest.raises(ChildFailed, match="was not ready within"):
-            await child.wait_ready(0.01)
-        assert await child.stop(0.01) == -signal.SIGKILL
-
-    asyncio.run(scenario())
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_child_that_ignores_stop_is_killed(tmp_path: Path) -> None:
+    child = await Child.spawn("a", ["sleep", "600"], log=tmp_path / "log")
+    with pytest.raises(ChildFailed, match="was not ready within"):
+        await child.wait_ready(0.01)
+    assert await child.stop(0.01) == -signal.SIGKILL
 
 
 def wait_for_exit(child: psutil.Process) -> None:

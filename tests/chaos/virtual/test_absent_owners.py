@@ -174,26 +174,21 @@ def test_removing_running_hosts_loses_no_key(replicas, removed, monkeypatch):
         assert not run_scenario(scenario())
 
 
-def test_hosts_can_be_replaced_one_by_one_while_health_says_when():
-    async def scenario():
-        async with running(3, replicas=2) as (cluster, stores):
-            for key in KEYS:
-                await stores["a"].put(key, 1, wait_for=2)
-            for old, new, via in ("cda", "bea", "afd"):
-                host = cluster.hosts[via]
-                await cluster.stop_host(old)
-                await host.members.remove(old, timeout=20)
-                await host.wait_until(lambda h=host, o=old: not h.members.get(o) or None, 5, "")
-                assert [problem.kind for problem in (await host.health()).problems] == [
-                    "keys_moving"
-                ]
-                joiner = await cluster.restart(new, peers={}, join=True)
-                await host.members.add(new, joiner.address, timeout=20)
-                await asyncio.sleep(6)
-                assert (await host.health()).ok
-            assert await cluster.hosts["f"].store("s").keys() == sorted(KEYS)
-
-    run_scenario(scenario())
+async def test_hosts_can_be_replaced_one_by_one_while_health_says_when():
+    async with running(3, replicas=2) as (cluster, stores):
+        for key in KEYS:
+            await stores["a"].put(key, 1, wait_for=2)
+        for old, new, via in ("cda", "bea", "afd"):
+            host = cluster.hosts[via]
+            await cluster.stop_host(old)
+            await host.members.remove(old, timeout=20)
+            await host.wait_until(lambda h=host, o=old: not h.members.get(o) or None, 5, "")
+            assert [problem.kind for problem in (await host.health()).problems] == ["keys_moving"]
+            joiner = await cluster.restart(new, peers={}, join=True)
+            await host.members.add(new, joiner.address, timeout=20)
+            await asyncio.sleep(6)
+            assert (await host.health()).ok
+        assert await cluster.hosts["f"].store("s").keys() == sorted(KEYS)
 
 
 def session_hears_of_lost_keys(replicas, lost, dead_after_s):

@@ -92,20 +92,18 @@ def test_ids_that_are_never_released_are_found(monkeypatch: pytest.MonkeyPatch) 
         run(check_every_call_forgets())
 
 
-def test_given_ids_are_kept() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3) as cluster:
-            for host in cluster.hosts.values():
-                host.agents.register(Idle)
-            await asyncio.sleep(3)
-            for what, call in calls_of(cluster.hosts["b"], "key").items():
-                before = stored_ids(cluster)
-                with suppress(quorate.Refused):
-                    await call(retry=3, request_id=what)
-                await asyncio.sleep(1)
-                assert stored_ids(cluster) > before, what
-
-    run(scenario())
+@pytest.mark.runner(run=run)
+async def test_given_ids_are_kept() -> None:
+    async with VirtualCluster.local(3) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Idle)
+        await asyncio.sleep(3)
+        for what, call in calls_of(cluster.hosts["b"], "key").items():
+            before = stored_ids(cluster)
+            with suppress(quorate.Refused):
+                await call(retry=3, request_id=what)
+            await asyncio.sleep(1)
+            assert stored_ids(cluster) > before, what
 
 
 def lose_first_answer(host: quorate.Host, *, is_applied: bool) -> list[Any]:
@@ -206,20 +204,18 @@ def test_retried_increments_count_once_under_faults() -> None:
         cluster.loop.close()
 
 
-def test_nothing_is_forgotten_before_the_switch() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(1, command_version_max=7) as cluster:
-            host = cluster.hosts["a"]
-            await host.kv.put("key", 1, retry=2)
-            await asyncio.sleep(3)
-            size_bytes = host.machine.requests_size_bytes
-            assert size_bytes
-            await host.finalize_upgrade()
-            await host.kv.put("key", 1, retry=2)
-            await asyncio.sleep(3)
-            assert host.machine.requests_size_bytes == size_bytes
-
-    run(scenario())
+@pytest.mark.runner(run=run)
+async def test_nothing_is_forgotten_before_the_switch() -> None:
+    async with VirtualCluster.local(1, command_version_max=7) as cluster:
+        host = cluster.hosts["a"]
+        await host.kv.put("key", 1, retry=2)
+        await asyncio.sleep(3)
+        size_bytes = host.machine.requests_size_bytes
+        assert size_bytes
+        await host.finalize_upgrade()
+        await host.kv.put("key", 1, retry=2)
+        await asyncio.sleep(3)
+        assert host.machine.requests_size_bytes == size_bytes
 
 
 def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:

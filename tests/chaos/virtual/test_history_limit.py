@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 MIB = 1 << 20
 
@@ -16,38 +16,32 @@ def history_bytes(cluster):
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_a_lower_limit_shrinks_the_history_of_an_idle_cluster(hosts):
-    async def scenario():
-        async with VirtualCluster.local(hosts, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            await host.topic("news").publish("subject", "early", consistency="strong")
-            behind = host.kv.watch("document")
-            for _ in range(80):
-                await host.kv.put("document", bytes(MIB // 2))
+async def test_a_lower_limit_shrinks_the_history_of_an_idle_cluster(hosts):
+    async with VirtualCluster.local(hosts, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        await host.topic("news").publish("subject", "early", consistency="strong")
+        behind = host.kv.watch("document")
+        for _ in range(80):
+            await host.kv.put("document", bytes(MIB // 2))
+        await host.request("disk.limit_history", bytes=16 * MIB)
+        await asyncio.sleep(10)
+        (size_bytes,) = history_bytes(cluster)
+        assert 15 * MIB < size_bytes < 17 * MIB
+        with pytest.raises(quorate.Compacted) as raised:
+            await anext(behind)
+        resumed = host.kv.watch("document", from_revision=raised.value.oldest_revision)
+        assert (await anext(resumed)).revision == raised.value.oldest_revision
+        assert (await anext(host.topic("news").watch(after=0))).value == "early"
+        await cluster.kill("a")
+        host = await cluster.restart("a")
+        await cluster.ready(60)
+        assert (await host.request("disk.usage"))["history_bytes_max"] == 16 * MIB
+
+
+async def test_a_limit_is_refused_if_it_is_too_small_or_a_member_would_ignore_it():
+    async with VirtualCluster.local(1, command_version_max=8, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        with pytest.raises(quorate.UsageError):
+            await host.request("disk.limit_history", bytes=MIB)
+        with pytest.raises(quorate.NotCommitted, match="upgrade finalize"):
             await host.request("disk.limit_history", bytes=16 * MIB)
-            await asyncio.sleep(10)
-            (size_bytes,) = history_bytes(cluster)
-            assert 15 * MIB < size_bytes < 17 * MIB
-            with pytest.raises(quorate.Compacted) as raised:
-                await anext(behind)
-            resumed = host.kv.watch("document", from_revision=raised.value.oldest_revision)
-            assert (await anext(resumed)).revision == raised.value.oldest_revision
-            assert (await anext(host.topic("news").watch(after=0))).value == "early"
-            await cluster.kill("a")
-            host = await cluster.restart("a")
-            await cluster.ready(60)
-            assert (await host.request("disk.usage"))["history_bytes_max"] == 16 * MIB
-
-    run_scenario(scenario())
-
-
-def test_a_limit_is_refused_if_it_is_too_small_or_a_member_would_ignore_it():
-    async def scenario():
-        async with VirtualCluster.local(1, command_version_max=8, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            with pytest.raises(quorate.UsageError):
-                await host.request("disk.limit_history", bytes=MIB)
-            with pytest.raises(quorate.NotCommitted, match="upgrade finalize"):
-                await host.request("disk.limit_history", bytes=16 * MIB)
-
-    run_scenario(scenario())

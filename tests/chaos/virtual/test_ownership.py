@@ -50,31 +50,25 @@ def test_injected_readiness_across_replica_counts_loses_values(monkeypatch):
     assert not updates_survive(3, 2)
 
 
-def test_an_update_with_fewer_replicas_is_not_taken_for_deleted():
-    async def scenario():
-        async with running(3, replicas=2) as (cluster, stores):
-            for key in KEYS:
-                await stores["a"].put(key, 1, replicas=1)
-            await collect_tombstones(cluster)
-            await asyncio.sleep(30)
-            assert {await store.get(key) for key in KEYS for store in stores.values()} == {1}
-
-    run_scenario(scenario())
+async def test_an_update_with_fewer_replicas_is_not_taken_for_deleted():
+    async with running(3, replicas=2) as (cluster, stores):
+        for key in KEYS:
+            await stores["a"].put(key, 1, replicas=1)
+        await collect_tombstones(cluster)
+        await asyncio.sleep(30)
+        assert {await store.get(key) for key in KEYS for store in stores.values()} == {1}
 
 
-def test_a_stale_copy_does_not_bring_a_deleted_value_back():
-    async def scenario():
-        async with running(3, replicas=2) as (cluster, stores):
-            key, a = key_owned(cluster, not_by="a"), stores["a"]
-            cluster.hosts["a"].stores.mover.dropping.work = lambda: None  # keeps its copy
-            await a.update(key, increment, default=99)
-            await a.delete(key)
-            assert await a.keys() == await stores["b"].keys() == []
-            await collect_tombstones(cluster)
-            await a.update(key, increment, default=0)
-            assert await a.get(key) == 1
-
-    run_scenario(scenario())
+async def test_a_stale_copy_does_not_bring_a_deleted_value_back():
+    async with running(3, replicas=2) as (cluster, stores):
+        key, a = key_owned(cluster, not_by="a"), stores["a"]
+        cluster.hosts["a"].stores.mover.dropping.work = lambda: None  # keeps its copy
+        await a.update(key, increment, default=99)
+        await a.delete(key)
+        assert await a.keys() == await stores["b"].keys() == []
+        await collect_tombstones(cluster)
+        await a.update(key, increment, default=0)
+        assert await a.get(key) == 1
 
 
 def fetched_copy_stays():
@@ -122,52 +116,43 @@ def test_a_non_owner_reads_and_overwrites_its_own_update_in_order(monkeypatch):
     assert not reads_own_update()
 
 
-def test_listings_agree_with_reads_on_every_host():
-    async def scenario():
-        async with running(5, replicas=2) as (_, stores):
-            a = stores["a"]
-            for key in KEYS:
-                await a.put(key, 1, consistency="strong")
-            assert await a.keys() == sorted(KEYS)
-            await asyncio.sleep(1)
-            for key in KEYS[3:]:
-                await a.delete(key, wait_for=2)
-            for store in stores.values():
-                assert await store.keys() == KEYS[:3]
-                assert await store.keys(after="k0", limit=1) == ["k1"]
-
-    run_scenario(scenario())
+async def test_listings_agree_with_reads_on_every_host():
+    async with running(5, replicas=2) as (_, stores):
+        a = stores["a"]
+        for key in KEYS:
+            await a.put(key, 1, consistency="strong")
+        assert await a.keys() == sorted(KEYS)
+        await asyncio.sleep(1)
+        for key in KEYS[3:]:
+            await a.delete(key, wait_for=2)
+        for store in stores.values():
+            assert await store.keys() == KEYS[:3]
+            assert await store.keys(after="k0", limit=1) == ["k1"]
 
 
-def test_a_listing_skips_unavailable_hosts_but_not_other_errors():
-    async def scenario():
-        async with running(3, replicas=2) as (cluster, stores):
-            await stores["a"].put("k", 1, wait_for=2)
-            listing = cluster.hosts["b"].stores.request_handler.parts("s").listing
-            listing.for_peer = Mock(side_effect=quorate.NotCommitted("not now"))
-            assert await stores["a"].keys() == ["k"]
-            listing.for_peer = Mock(side_effect=quorate.UsageError("bad request"))
-            with pytest.raises(quorate.UsageError, match="bad request"):
-                await stores["a"].keys()
-
-    run_scenario(scenario())
+async def test_a_listing_skips_unavailable_hosts_but_not_other_errors():
+    async with running(3, replicas=2) as (cluster, stores):
+        await stores["a"].put("k", 1, wait_for=2)
+        listing = cluster.hosts["b"].stores.request_handler.parts("s").listing
+        listing.for_peer = Mock(side_effect=quorate.NotCommitted("not now"))
+        assert await stores["a"].keys() == ["k"]
+        listing.for_peer = Mock(side_effect=quorate.UsageError("bad request"))
+        with pytest.raises(quorate.UsageError, match="bad request"):
+            await stores["a"].keys()
 
 
-def test_a_guessed_replica_count_gives_way_to_the_agreed_one():
-    async def scenario():
-        async with running(5) as (cluster, _):
-            await isolate(cluster, "a")
-            agreed = cluster.hosts["b"].store("late", replicas=5)
-            await agreed.get("any")
-            for key in KEYS:
-                await cluster.hosts["a"].store("late").put(key, 1)
-            await rejoin(cluster)
-            await collect_tombstones(cluster)
-            await asyncio.sleep(20)
-            for host in cluster.hosts.values():
-                assert {await host.store("late").get(key) for key in KEYS} == {1}, host.id
-
-    run_scenario(scenario())
+async def test_a_guessed_replica_count_gives_way_to_the_agreed_one():
+    async with running(5) as (cluster, _):
+        await isolate(cluster, "a")
+        agreed = cluster.hosts["b"].store("late", replicas=5)
+        await agreed.get("any")
+        for key in KEYS:
+            await cluster.hosts["a"].store("late").put(key, 1)
+        await rejoin(cluster)
+        await collect_tombstones(cluster)
+        await asyncio.sleep(20)
+        for host in cluster.hosts.values():
+            assert {await host.store("late").get(key) for key in KEYS} == {1}, host.id
 
 
 class Tally(quorate.Agent):
@@ -205,33 +190,30 @@ def test_an_agent_on_a_non_owner_keeps_its_state_between_turns(monkeypatch):
 
 
 @pytest.mark.parametrize(("size", "replicas"), [(1, 3), (3, 1), (5, 3)])
-def test_a_cached_value_follows_its_dependency_on_every_host(size, replicas):
-    async def scenario():
-        async with running(size, replicas=replicas) as (cluster, stores):
-            store, computed = stores["a"], []
-            caches = [host.cache("pages", ttl=3600) for host in cluster.hosts.values()]
+async def test_a_cached_value_follows_its_dependency_on_every_host(size, replicas):
+    async with running(size, replicas=replicas) as (cluster, stores):
+        store, computed = stores["a"], []
+        caches = [host.cache("pages", ttl=3600) for host in cluster.hosts.values()]
 
-            async def page(key):
-                async def render():
-                    computed.append(key)
-                    return await store.get(key)
+        async def page(key):
+            async def render():
+                computed.append(key)
+                return await store.get(key)
 
-                return await caches[0].get_or_compute(key, render, depends_on=[(store, key)])
+            return await caches[0].get_or_compute(key, render, depends_on=[(store, key)])
 
-            for key in KEYS:
-                await store.put(key, 1, wait_for=min(size, replicas))
-                assert await page(key) == 1
-            await collect_tombstones(cluster)
-            assert {await cache.get(key) for cache in caches for key in KEYS} == {1}
-            assert {await page(key) for key in KEYS} == {1} and computed == KEYS
-            for key in KEYS:
-                await store.update(key, increment)
-                assert await page(key) == 2
-                await store.delete(key)
-            await collect_tombstones(cluster)
-            assert {await cache.get(key, "no") for cache in caches for key in KEYS} == {"no"}
-
-    run_scenario(scenario())
+        for key in KEYS:
+            await store.put(key, 1, wait_for=min(size, replicas))
+            assert await page(key) == 1
+        await collect_tombstones(cluster)
+        assert {await cache.get(key) for cache in caches for key in KEYS} == {1}
+        assert {await page(key) for key in KEYS} == {1} and computed == KEYS
+        for key in KEYS:
+            await store.update(key, increment)
+            assert await page(key) == 2
+            await store.delete(key)
+        await collect_tombstones(cluster)
+        assert {await cache.get(key, "no") for cache in caches for key in KEYS} == {"no"}
 
 
 class Inbox(quorate.Agent):

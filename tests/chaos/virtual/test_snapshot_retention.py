@@ -44,42 +44,36 @@ def test_injected_endless_transfer_stops_log_compaction(monkeypatch):
     assert leader_log_mib_after_a_receiver_died() > 20
 
 
-def test_an_unused_snapshot_is_deleted(monkeypatch):
+async def test_an_unused_snapshot_is_deleted(monkeypatch):
     monkeypatch.setattr(snapshot_transfer, "UNUSED_MAX_S", 10.0)
 
-    async def scenario():
-        async with VirtualCluster.local(1) as cluster:
-            host = cluster.hosts["a"]
-            for value in range(2):
-                await host.kv.put("key", value)
-                await host.snapshot()
-                await asyncio.sleep(5)
-                assert host.replicated.latest() is not None
-                await asyncio.sleep(10)
-                assert host.replicated.latest() is None
-            assert await host.kv.get("key") == 1
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        for value in range(2):
+            await host.kv.put("key", value)
+            await host.snapshot()
+            await asyncio.sleep(5)
+            assert host.replicated.latest() is not None
+            await asyncio.sleep(10)
+            assert host.replicated.latest() is None
+        assert await host.kv.get("key") == 1
 
 
-def test_a_connected_receiver_that_makes_no_progress_does_not_stop_log_compaction():
-    async def scenario():
-        async with VirtualCluster.local(3, log_map_bytes_max=256 << 20) as cluster:
-            leader = await cluster.leader()
-            slow = next(name for name in cluster.hosts if name != leader.id)
-            await cluster.kill(slow)
-            for number in range(10):
-                await leader.kv.put(f"data/{number}", bytes(200_000), timeout=30)
-            leader.driver.compact()
-            await asyncio.sleep(2)
-            leader.driver.sender._send = lambda peer, message: False
-            await cluster.restart(slow)
-            await asyncio.sleep(3)
-            base = leader.driver.journal.base_index
-            for _ in range(180):
-                await leader.kv.put("document", bytes(200_000), timeout=30)
-                await asyncio.sleep(0.1)
-            assert leader.driver.sender.held_index() > base + 50
-            assert leader.driver.journal.bytes_since_base >> 20 <= 24
-
-    run_scenario(scenario())
+async def test_a_connected_receiver_that_makes_no_progress_does_not_stop_log_compaction():
+    async with VirtualCluster.local(3, log_map_bytes_max=256 << 20) as cluster:
+        leader = await cluster.leader()
+        slow = next(name for name in cluster.hosts if name != leader.id)
+        await cluster.kill(slow)
+        for number in range(10):
+            await leader.kv.put(f"data/{number}", bytes(200_000), timeout=30)
+        leader.driver.compact()
+        await asyncio.sleep(2)
+        leader.driver.sender._send = lambda peer, message: False
+        await cluster.restart(slow)
+        await asyncio.sleep(3)
+        base = leader.driver.journal.base_index
+        for _ in range(180):
+            await leader.kv.put("document", bytes(200_000), timeout=30)
+            await asyncio.sleep(0.1)
+        assert leader.driver.sender.held_index() > base + 50
+        assert leader.driver.journal.bytes_since_base >> 20 <= 24

@@ -92,138 +92,120 @@ def test_injected_collection_without_an_absent_member_brings_keys_back(monkeypat
     assert visible_after_a_partition()[0]
 
 
-def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again():
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            store, session = host.store("s"), host.session()
-            await store.put("k", 1, consistency="strong")
-            await store.delete("k", consistency="strong")
-            deleted_at = host.machine.applied_index
-            await asyncio.sleep(COLLECTED_S)
-            assert tombstone_count(cluster) == 0
-            assert await store.get("k", session=session) is None
-            assert session.past.strong >= deleted_at
-
-    run_scenario(scenario())
+async def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again():
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        store, session = host.store("s"), host.session()
+        await store.put("k", 1, consistency="strong")
+        await store.delete("k", consistency="strong")
+        deleted_at = host.machine.applied_index
+        await asyncio.sleep(COLLECTED_S)
+        assert tombstone_count(cluster) == 0
+        assert await store.get("k", session=session) is None
+        assert session.past.strong >= deleted_at
 
 
-def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_collection():
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            store, cache = host.store("s"), host.cache("prices", ttl=3600)
+async def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_collection():
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        store, cache = host.store("s"), host.cache("prices", ttl=3600)
 
-            async def cached(key):
-                async def compute():
-                    return await store.get(key)
+        async def cached(key):
+            async def compute():
+                return await store.get(key)
 
-                return await cache.get_or_compute(key, compute, depends_on=[(store, key)])
+            return await cache.get_or_compute(key, compute, depends_on=[(store, key)])
 
-            for key in ("early", "late"):
-                await store.put(key, 1, wait_for=3)
-                assert await cached(key) == 1
-                await store.delete(key, consistency="strong")
-            assert await cached("early") is None
-            await asyncio.sleep(COLLECTED_S)
-            assert tombstone_count(cluster) == 0
-            assert await cached("late") is None
-
-    run_scenario(scenario())
+        for key in ("early", "late"):
+            await store.put(key, 1, wait_for=3)
+            assert await cached(key) == 1
+            await store.delete(key, consistency="strong")
+        assert await cached("early") is None
+        await asyncio.sleep(COLLECTED_S)
+        assert tombstone_count(cluster) == 0
+        assert await cached("late") is None
 
 
-def test_tombstones_from_before_the_upgrade_are_collected():
-    async def scenario():
-        async with VirtualCluster.local(3, command_version_max=8, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            for key in KEYS:
-                await host.store("s").put(key, 1)
-                await host.store("s").delete(key, consistency="strong")
-            await asyncio.sleep(10)
-            assert len(host.machine.kv_range(ns="s:s")) == len(KEYS)
-            await host.request("cluster.finalize_upgrade")
-            await asyncio.sleep(COLLECTED_S)
-            assert not host.machine.kv_range(ns="s:s")
-            assert (await visible(cluster), tombstone_count(cluster)) == (set(), 0)
-
-    run_scenario(scenario())
+async def test_tombstones_from_before_the_upgrade_are_collected():
+    async with VirtualCluster.local(3, command_version_max=8, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        for key in KEYS:
+            await host.store("s").put(key, 1)
+            await host.store("s").delete(key, consistency="strong")
+        await asyncio.sleep(10)
+        assert len(host.machine.kv_range(ns="s:s")) == len(KEYS)
+        await host.request("cluster.finalize_upgrade")
+        await asyncio.sleep(COLLECTED_S)
+        assert not host.machine.kv_range(ns="s:s")
+        assert (await visible(cluster), tombstone_count(cluster)) == (set(), 0)
 
 
 @pytest.mark.parametrize("call", ["promote", "update"])
-def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_delete(call):
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b = cluster.hosts["a"].store("s"), cluster.hosts["b"].store("s")
-            await b.get("any")
+async def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_delete(call):
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b = cluster.hosts["a"].store("s"), cluster.hosts["b"].store("s")
+        await b.get("any")
 
-            async def rewrite(key):
-                await asyncio.sleep(0.003)
-                if call == "promote":
-                    await a.promote(key)
-                else:
-                    await a.update(key, lambda old: old, consistency="strong", start_from="newest")
+        async def rewrite(key):
+            await asyncio.sleep(0.003)
+            if call == "promote":
+                await a.promote(key)
+            else:
+                await a.update(key, lambda old: old, consistency="strong", start_from="newest")
 
-            for number, key in enumerate(KEYS):
-                await a.put(key, "old", wait_for=3)
-                rewriting = asyncio.create_task(rewrite(key))
-                await asyncio.sleep(number * 0.0005)
-                await asyncio.gather(b.delete(key, consistency="strong"), rewriting)
-                assert await a.get(key, level="linearizable") is None
-
-    run_scenario(scenario())
+        for number, key in enumerate(KEYS):
+            await a.put(key, "old", wait_for=3)
+            rewriting = asyncio.create_task(rewrite(key))
+            await asyncio.sleep(number * 0.0005)
+            await asyncio.gather(b.delete(key, consistency="strong"), rewriting)
+            assert await a.get(key, level="linearizable") is None
 
 
-def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collection():
-    async def scenario():
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            place = Place(cluster.hosts["a"])
-            await place.hold(600)
-            await asyncio.sleep(3)
-            leader = (await cluster.leader()).id
-            for number in range(40):
-                agent = await place.open(await place.start(f"inbox{number}"))
-                await agent.put("k", "deleted", consistency="strong")
-                if not agent.progress.is_home:
-                    break
-            owners = agent.progress.core.homes(agent.progress.keys.turns)
-            lagging = next(owner for owner in owners[1:] if owner != leader)
-            await asyncio.sleep(2)
-            cluster.hosts[lagging].driver._apply = lambda: None
-            async with agent.turn():
-                await agent.state.delete("k", consistency="strong")
-            deleted_at = place.host.machine.applied_index
-            await asyncio.sleep(COLLECTED_S)
-            agent.state.close()
-            agent = await place.open(agent.holder.record)
-            agent.progress.owner, session = lagging, place.host.session()
-            assert await agent.state.get("k", session=session) is None
-            assert session.past.strong >= deleted_at
-            del cluster.hosts[lagging].driver._apply
-            async with agent.turn():
-                await agent.state.put("new", 1, consistency="strong")
-                shown = (await agent.state.get_entry("new", level="linearizable")).version.seq
-            assert 1 < shown == (await agent.state.get_entry("new")).version.seq
-
-    run_scenario(scenario())
+async def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collection():
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        place = Place(cluster.hosts["a"])
+        await place.hold(600)
+        await asyncio.sleep(3)
+        leader = (await cluster.leader()).id
+        for number in range(40):
+            agent = await place.open(await place.start(f"inbox{number}"))
+            await agent.put("k", "deleted", consistency="strong")
+            if not agent.progress.is_home:
+                break
+        owners = agent.progress.core.homes(agent.progress.keys.turns)
+        lagging = next(owner for owner in owners[1:] if owner != leader)
+        await asyncio.sleep(2)
+        cluster.hosts[lagging].driver._apply = lambda: None
+        async with agent.turn():
+            await agent.state.delete("k", consistency="strong")
+        deleted_at = place.host.machine.applied_index
+        await asyncio.sleep(COLLECTED_S)
+        agent.state.close()
+        agent = await place.open(agent.holder.record)
+        agent.progress.owner, session = lagging, place.host.session()
+        assert await agent.state.get("k", session=session) is None
+        assert session.past.strong >= deleted_at
+        del cluster.hosts[lagging].driver._apply
+        async with agent.turn():
+            await agent.state.put("new", 1, consistency="strong")
+            shown = (await agent.state.get_entry("new", level="linearizable")).version.seq
+        assert 1 < shown == (await agent.state.get_entry("new")).version.seq
 
 
 @pytest.mark.parametrize("level", ["strong", "eventual"])
-def test_a_value_computed_from_a_deleted_key_stays_invalid_after_its_collection(level):
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            store, cache = host.store("s", consistency=level), host.cache("roles", ttl=3600)
+async def test_a_value_computed_from_a_deleted_key_stays_invalid_after_its_collection(level):
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        store, cache = host.store("s", consistency=level), host.cache("roles", ttl=3600)
 
-            async def compute():
-                await store.put("k", "admin")
-                return await store.get("k")
+        async def compute():
+            await store.put("k", "admin")
+            return await store.get("k")
 
-            assert await cache.get_or_compute("k", compute, depends_on=[(store, "k")]) == "admin"
-            await store.delete("k")
-            await asyncio.sleep(90)
-            assert await cache.get("k") is None
-
-    run_scenario(scenario())
+        assert await cache.get_or_compute("k", compute, depends_on=[(store, "k")]) == "admin"
+        await store.delete("k")
+        await asyncio.sleep(90)
+        assert await cache.get("k") is None
 
 
 def tombstones_left_under_constant_writes():

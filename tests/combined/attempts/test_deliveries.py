@@ -13,6 +13,8 @@ from quorate.hosts.agents.messaging.guaranteed import Keepalive
 from quorate.hosts.agents.reminders import failure_counts
 from tests.combined.attempts.support import pause
 
+pytestmark = pytest.mark.runner(run=run)
+
 RETRY = Retry(3, delay=0.2, on=quorate.Unavailable)
 KINDS = ["at_least_once", "exactly_once", "local", "agent", "topic", "reminder", "down"]
 calls: list[float] = []
@@ -137,20 +139,17 @@ def test_an_open_breaker_does_not_count_and_is_retried_at_its_time(kind):
 @pytest.mark.parametrize(
     ("kind", "size"), [*((kind, 3) for kind in KINDS), ("reminder", 1), ("down", 5)]
 )
-def test_a_dead_letter_is_inspected_and_retried_once(kind, size):
-    async def scenario():
-        async with started(kind, raises(lambda: quorate.Overloaded("full"), 4), size) as host:
-            await pause(3)
-            (letter,) = host.agents.dead_letters("worker")
-            assert letter.kind == (kind if kind in ("reminder", "down") else "tell")
-            assert "full" in letter.why and letter.args and letter.id
+async def test_a_dead_letter_is_inspected_and_retried_once(kind, size):
+    async with started(kind, raises(lambda: quorate.Overloaded("full"), 4), size) as host:
+        await pause(3)
+        (letter,) = host.agents.dead_letters("worker")
+        assert letter.kind == (kind if kind in ("reminder", "down") else "tell")
+        assert "full" in letter.why and letter.args and letter.id
+        await letter.retry()
+        await pause(3)
+        assert len(calls) == 5 and not host.agents.dead_letters()
+        with pytest.raises(quorate.Refused):
             await letter.retry()
-            await pause(3)
-            assert len(calls) == 5 and not host.agents.dead_letters()
-            with pytest.raises(quorate.Refused):
-                await letter.retry()
-
-    run(scenario())
 
 
 @pytest.mark.parametrize("kind", ["at_least_once", "agent"])
@@ -184,37 +183,31 @@ def test_an_orderly_stop_does_not_count(kind, monkeypatch):
     run(scenario())
 
 
-def test_a_periodic_reminder_goes_on_and_keeps_one_dead_letter():
-    async def scenario():
-        async with started("", raises(lambda: quorate.Overloaded(len(calls))), 1) as host:
-            worker = host.agents.get("worker")
-            await worker.set(every=10)
-            await pause(35)
-            (letter,) = host.agents.dead_letters()
-            assert len(calls) == 9 and letter.why == "Overloaded: 9"
-            await worker.set(every=10, retry=1)  # another policy, the same rhythm
-            await pause(7)
-            assert len(calls) == 10
-            with pytest.raises(quorate.LimitExceeded):
-                await worker.set(count=200, after=5)
-            with pytest.raises(quorate.UsageError, match="tries"):
-                await worker.set(after=5, retry=0)
-
-    run(scenario())
+async def test_a_periodic_reminder_goes_on_and_keeps_one_dead_letter():
+    async with started("", raises(lambda: quorate.Overloaded(len(calls))), 1) as host:
+        worker = host.agents.get("worker")
+        await worker.set(every=10)
+        await pause(35)
+        (letter,) = host.agents.dead_letters()
+        assert len(calls) == 9 and letter.why == "Overloaded: 9"
+        await worker.set(every=10, retry=1)  # another policy, the same rhythm
+        await pause(7)
+        assert len(calls) == 10
+        with pytest.raises(quorate.LimitExceeded):
+            await worker.set(count=200, after=5)
+        with pytest.raises(quorate.UsageError, match="tries"):
+            await worker.set(after=5, retry=0)
 
 
-def test_a_message_for_nobody_waits_whatever_its_attempts():
-    async def scenario():
-        async with started("", raises(KeyError, 0), 1) as host:
-            for name in ("late", "never"):
-                host.agents.get(name).options(delivery="at_least_once", retry=1).tell.work("x")
-            await pause(10)
-            await host.agents.start(Worker, "late")
-            await pause(30)
-            assert len(calls) == 1
-            assert [letter.target for letter in host.agents.dead_letters()] == ["never"]
-
-    run(scenario())
+async def test_a_message_for_nobody_waits_whatever_its_attempts():
+    async with started("", raises(KeyError, 0), 1) as host:
+        for name in ("late", "never"):
+            host.agents.get(name).options(delivery="at_least_once", retry=1).tell.work("x")
+        await pause(10)
+        await host.agents.start(Worker, "late")
+        await pause(30)
+        assert len(calls) == 1
+        assert [letter.target for letter in host.agents.dead_letters()] == ["never"]
 
 
 @pytest.mark.parametrize("kind", ["at_least_once", "agent"])

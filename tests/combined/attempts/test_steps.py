@@ -16,6 +16,8 @@ from tests.combined.attempts.support import (
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, Scripted, fail, play, step, take_back
 
+pytestmark = pytest.mark.runner(1, run=play)
+
 SLOW = quorate.Retry(3, delay=20, delay_max=20)
 
 
@@ -63,7 +65,8 @@ async def cannot_undo(what):
 
 
 @pytest.mark.parametrize("code_is_gone", [False, True])
-def test_an_undo_has_its_own_retry(code_is_gone):
+@pytest.mark.runner(run=play)
+async def test_an_undo_has_its_own_retry(stage, /, code_is_gone):
     async def body(_):
         await step("charge", undo=cannot_undo, undo_retry=quorate.Retry(2, delay=1))
         await quorate.receive("never")
@@ -71,20 +74,17 @@ def test_an_undo_has_its_own_retry(code_is_gone):
     async def other_body(_):
         await step("something else")
 
-    async def scenario(stage):
-        await stage.start(body)
-        if code_is_gone:
-            await stage.replay(other_body)
-        await stage.run.cancel()
-        await pause(10)
-        await asyncio.gather(stage.run, return_exceptions=True)
-        assert EFFECTS == ["charge", "undo charge failed", "undo charge failed"]
-        assert stage.run.not_undone() == ["charge"]
-
-    play(scenario)
+    await stage.start(body)
+    if code_is_gone:
+        await stage.replay(other_body)
+    await stage.run.cancel()
+    await pause(10)
+    await asyncio.gather(stage.run, return_exceptions=True)
+    assert EFFECTS == ["charge", "undo charge failed", "undo charge failed"]
+    assert stage.run.not_undone() == ["charge"]
 
 
-def test_a_step_without_retry_lets_the_body_handle_an_open_breaker():
+async def test_a_step_without_retry_lets_the_body_handle_an_open_breaker(stage, /):
     async def refused():
         raise quorate.BreakerOpen("open", retry_after=3600)
 
@@ -94,14 +94,11 @@ def test_a_step_without_retry_lets_the_body_handle_an_open_breaker():
         except quorate.BreakerOpen:
             return await step("fallback")
 
-    async def scenario(stage):
-        await stage.start(body)
-        assert (stage.run.status, await stage.run) == ("done", "fallback")
-
-    play(scenario, 1)
+    await stage.start(body)
+    assert (stage.run.status, await stage.run) == ("done", "fallback")
 
 
-def test_a_failed_task_group_does_not_make_a_later_attempt_look_cancelled():
+async def test_a_failed_task_group_does_not_make_a_later_attempt_look_cancelled(stage, /):
     async def flaky():
         EFFECTS.append("start")
         if len(EFFECTS) == 1:
@@ -110,11 +107,8 @@ def test_a_failed_task_group_does_not_make_a_later_attempt_look_cancelled():
         if len(EFFECTS) == 2:
             raise asyncio.CancelledError
 
-    async def scenario(stage):
-        await stage.start(lambda _: quorate.step("flaky", flaky, retry=3))
-        assert (stage.run.status, len(EFFECTS)) == ("done", 3)
-
-    play(scenario, 1)
+    await stage.start(lambda _: quorate.step("flaky", flaky, retry=3))
+    assert (stage.run.status, len(EFFECTS)) == ("done", 3)
 
 
 async def cancels_its_task():
@@ -144,7 +138,7 @@ async def exits():
         exits,
     ],
 )
-def test_steps_and_undos_get_all_their_attempts_however_they_end(ending):
+async def test_steps_and_undos_get_all_their_attempts_however_they_end(stage, /, ending):
     async def attempt(what):
         EFFECTS.append(what)
         await ending()
@@ -154,12 +148,9 @@ def test_steps_and_undos_get_all_their_attempts_however_they_end(ending):
         await step("second", undo=attempt, undo_retry=3)
         await quorate.step("third", attempt, "third", retry=3)
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=10)
-        assert ["first", "second", *["third"] * 3, *["second"] * 3, "undo first"] == EFFECTS
-        assert (stage.run.status, stage.run.not_undone()) == ("failed", ["second"])
-
-    play(scenario, 1)
+    await stage.start(body, wait_s=10)
+    assert ["first", "second", *["third"] * 3, *["second"] * 3, "undo first"] == EFFECTS
+    assert (stage.run.status, stage.run.not_undone()) == ("failed", ["second"])
 
 
 @pytest.mark.parametrize("own", [False, True])
@@ -243,19 +234,16 @@ def test_a_step_that_succeeds_at_once_needs_one_task(monkeypatch):
 
 
 @pytest.mark.parametrize("step_first", [False, True])
-def test_cancelling_all_tasks_of_a_run_is_not_a_failure_of_its_step(step_first):
+async def test_cancelling_all_tasks_of_a_run_is_not_a_failure_of_its_step(stage, /, step_first):
     tasks = []
 
     async def attempt():
         tasks.append(asyncio.current_task())
         await pause(10)
 
-    async def scenario(stage):
-        await stage.start(lambda _: quorate.step("one", attempt))
-        tasks.append(stage.host.runtime.agents.parts.local_runs._live["r"]._task)
-        for task in tasks if step_first else tasks[::-1]:  # as the end of `asyncio.run` does
-            task.cancel()
-        await pause(2)
-        assert "one" not in stage.rows()
-
-    play(scenario, 1)
+    await stage.start(lambda _: quorate.step("one", attempt))
+    tasks.append(stage.host.runtime.agents.parts.local_runs._live["r"]._task)
+    for task in tasks if step_first else tasks[::-1]:  # as the end of `asyncio.run` does
+        task.cancel()
+    await pause(2)
+    assert "one" not in stage.rows()

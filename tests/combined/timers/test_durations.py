@@ -113,52 +113,46 @@ def test_durations_on_the_wall_clock_are_caught(monkeypatch):
         run_scenario(scenario(*FAULTS["leader ahead"]))
 
 
-def test_times_that_users_give_and_see_are_wall_clock_times():
-    async def scenario():
-        async with SkewedCluster.local(3, **FAST) as cluster:
-            await cluster.register(Waiter)
-            host = cluster.hosts["a"]
-            waiter = await host.agents.start(Waiter, "one")
+async def test_times_that_users_give_and_see_are_wall_clock_times():
+    async with SkewedCluster.local(3, **FAST) as cluster:
+        await cluster.register(Waiter)
+        host = cluster.hosts["a"]
+        waiter = await host.agents.start(Waiter, "one")
+        await pause(1)
+        await cluster.skew("all", DAY_S)
+        await pause(3)
+        now = cluster.true_time() + DAY_S
+        assert await waiter.set("at", at=now + 3) == pytest.approx(now + 3, abs=0.1)
+        run = await host.runs.start(waiter.nap("sleep", 0))
+        await run
+        assert run.describe()["started"] == pytest.approx(now, abs=1)
+        watch = host.topic("news").watch("*", after=0)
+        await host.topic("news").publish("one", 1, consistency="strong")
+        assert (await anext(watch)).at == pytest.approx(now, abs=1)
+        assert not FIRED
+        await pause(4)
+        assert pytest.approx([now + 3], abs=0.1) == FIRED
+        for _ in range(3):  # as each activation would: the past time fires only once
+            await waiter.set("hourly", at=now, every=3600)
             await pause(1)
-            await cluster.skew("all", DAY_S)
-            await pause(3)
-            now = cluster.true_time() + DAY_S
-            assert await waiter.set("at", at=now + 3) == pytest.approx(now + 3, abs=0.1)
-            run = await host.runs.start(waiter.nap("sleep", 0))
-            await run
-            assert run.describe()["started"] == pytest.approx(now, abs=1)
-            watch = host.topic("news").watch("*", after=0)
-            await host.topic("news").publish("one", 1, consistency="strong")
-            assert (await anext(watch)).at == pytest.approx(now, abs=1)
-            assert not FIRED
-            await pause(4)
-            assert pytest.approx([now + 3], abs=0.1) == FIRED
-            for _ in range(3):  # as each activation would: the past time fires only once
-                await waiter.set("hourly", at=now, every=3600)
-                await pause(1)
-            assert len(FIRED) == 2
-
-    run_scenario(scenario())
+        assert len(FIRED) == 2
 
 
-def test_runs_that_an_earlier_release_ended_expire_too():
-    async def scenario():
-        async with SkewedCluster.local(1, **FAST) as cluster:
-            await cluster.register(Waiter)
-            host = cluster.hosts["a"]
-            waiter = await host.agents.start(Waiter, "one")
-            for _ in range(retention.DELETES_AT_ONCE + 5):
-                await (await host.runs.start(waiter.nap("old", 0)))
-            await pause(1)
-            for row in host.machine.kv_rows("", retention.ENDED):
-                delete = retention.commands.delete(row.key, retention.ENDED)
-                await host.group.propose(delete, 100, 5)
-            await cluster.restart_all()
-            await pause(DURATION_S + LATE_S)
-            machine = cluster.hosts["a"].machine
-            assert not any(machine.kv_range(ns=ns) for ns in (RUNS, STEPS, retention.ENDED))
-
-    run_scenario(scenario())
+async def test_runs_that_an_earlier_release_ended_expire_too():
+    async with SkewedCluster.local(1, **FAST) as cluster:
+        await cluster.register(Waiter)
+        host = cluster.hosts["a"]
+        waiter = await host.agents.start(Waiter, "one")
+        for _ in range(retention.DELETES_AT_ONCE + 5):
+            await (await host.runs.start(waiter.nap("old", 0)))
+        await pause(1)
+        for row in host.machine.kv_rows("", retention.ENDED):
+            delete = retention.commands.delete(row.key, retention.ENDED)
+            await host.group.propose(delete, 100, 5)
+        await cluster.restart_all()
+        await pause(DURATION_S + LATE_S)
+        machine = cluster.hosts["a"].machine
+        assert not any(machine.kv_range(ns=ns) for ns in (RUNS, STEPS, retention.ENDED))
 
 
 async def sleep_from_a_lagging_time(seconds):

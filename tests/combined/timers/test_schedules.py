@@ -70,31 +70,25 @@ def test_a_schedule_that_is_never_corrected_is_caught(monkeypatch):
     ("hosts", "who", "by_s", "early"),
     [(3, "leader", DAY_S, 0), (1, "all", -40 * DAY_S, 0), (1, "all", DAY_S, 1)],
 )
-def test_a_calendar_time_runs_when_it_really_comes(hosts, who, by_s, early):
-    async def scenario():
-        async with ticking(hosts, minutely="* * * * *") as (cluster, ticks):
-            await pause(65 - cluster.true_time() % 60)
-            ticks["minutely"].clear()
-            await cluster.skew(who, by_s)
-            await pause(3)
-            await cluster.skew(who, 0)
-            await pause(3)
-            assert len(ticks["minutely"]) == early
-            await pause(51)
-            assert [at % 60 < 1 for at in ticks["minutely"][early:]] == [True]
-
-    run_scenario(scenario())
+async def test_a_calendar_time_runs_when_it_really_comes(hosts, who, by_s, early):
+    async with ticking(hosts, minutely="* * * * *") as (cluster, ticks):
+        await pause(65 - cluster.true_time() % 60)
+        ticks["minutely"].clear()
+        await cluster.skew(who, by_s)
+        await pause(3)
+        await cluster.skew(who, 0)
+        await pause(3)
+        assert len(ticks["minutely"]) == early
+        await pause(51)
+        assert [at % 60 < 1 for at in ticks["minutely"][early:]] == [True]
 
 
-def test_a_small_step_back_does_not_repeat_a_time():
-    async def scenario():
-        async with ticking(1, minutely="* * * * *") as (cluster, ticks):
-            await pause(63 - cluster.true_time() % 60)
-            await cluster.skew("all", -10)
-            await pause(15)
-            assert len(ticks["minutely"]) == 1
-
-    run_scenario(scenario())
+async def test_a_small_step_back_does_not_repeat_a_time():
+    async with ticking(1, minutely="* * * * *") as (cluster, ticks):
+        await pause(63 - cluster.true_time() % 60)
+        await cluster.skew("all", -10)
+        await pause(15)
+        assert len(ticks["minutely"]) == 1
 
 
 def test_a_time_that_passed_while_the_clock_was_behind_is_made_up():
@@ -113,18 +107,15 @@ def test_a_time_that_an_earlier_release_planned_far_ahead_is_corrected(every):
     assert schedule_times.corrected(row, Now(HOUR_MS, HOUR_MS)).due_ms == 2 * HOUR_MS
 
 
-def test_a_schedule_that_cannot_start_is_reported_and_retried(monkeypatch):
-    async def scenario():
-        async with ticking(1, interval=2, cron=EVERY_TWO_SECONDS) as (cluster, ticks):
-            lasting = cluster.hosts["a"].group.lasting
-            zone = calendar.ZoneInfo
-            with monkeypatch.context() as patch:  # as on a host without that zone
-                patch.setattr(calendar, "ZoneInfo", lambda tz: zone(tz.replace("Berlin", "None")))
-                await pause(19)
-                (failing,) = lasting.current()
-                assert "'cron'" in failing["what"] and "time zone" in failing["error"]
-                assert len(ticks["interval"]) == 9 and not ticks["cron"]
-            await pause(8)
-            assert len(ticks["cron"]) >= 2 and not lasting.current()
-
-    run_scenario(scenario())
+async def test_a_schedule_that_cannot_start_is_reported_and_retried(monkeypatch):
+    async with ticking(1, interval=2, cron=EVERY_TWO_SECONDS) as (cluster, ticks):
+        lasting = cluster.hosts["a"].group.lasting
+        zone = calendar.ZoneInfo
+        with monkeypatch.context() as patch:  # as on a host without that zone
+            patch.setattr(calendar, "ZoneInfo", lambda tz: zone(tz.replace("Berlin", "None")))
+            await pause(19)
+            (failing,) = lasting.current()
+            assert "'cron'" in failing["what"] and "time zone" in failing["error"]
+            assert len(ticks["interval"]) == 9 and not ticks["cron"]
+        await pause(8)
+        assert len(ticks["cron"]) >= 2 and not lasting.current()

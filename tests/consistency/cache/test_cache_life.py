@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.records import (
     DependencyVersion,
@@ -15,6 +17,8 @@ from quorate.consistency.cache.records import (
 )
 from quorate.core.codec import encode_value
 from tests.consistency.cache.world import Work, World, told
+
+pytestmark = pytest.mark.runner(run=told)
 
 
 def entry(size_bytes: int = 10, *, ttl_s: float = 10, stale_s: float = 0) -> Entry:
@@ -104,51 +108,44 @@ def test_records_come_back_and_strange_bytes_are_none() -> None:
 # --- in the cluster -------------------------------------------------------------------------------
 
 
-def test_a_value_is_not_served_behind_its_life_and_is_removed_everywhere() -> None:
-    async def scenario(world: World) -> None:
-        a, b, c = world.open(ttl=10.0)
-        await a.get_or_compute("k", Work("one"))
-        await b.get_or_compute("long", Work("long"), ttl=100.0)
-        await world.mini.pass_time(9)
-        assert await c.get("k") == "one"
-        await world.mini.pass_time(1.1)
-        assert await c.get("k", "none") == "none"
-        await world.settle()
-        assert [cache.statistics()["entries"] for cache in (a, b, c)] == [1, 1, 1]
-        assert a.statistics()["expired_total"] == 1
-        assert await c.get("long") == "long"
-
-    told(scenario)
-
-
-def test_when_the_host_that_computed_is_away_another_one_removes() -> None:
-    async def scenario(world: World) -> None:
-        world.mini.lead("b")
-        a, b, c = world.open(ttl=10.0)
-        await a.get_or_compute("k", Work("one"))
-        for cache in (b, c):
-            assert await cache.get("k") == "one"
-        world.mini.cut("a")
-        await world.mini.pass_time(30)
-        assert b.statistics()["entries"] == c.statistics()["entries"] == 0
-        world.mini.heal("a")
-
-    told(scenario)
+async def test_a_value_is_not_served_behind_its_life_and_is_removed_everywhere(
+    world: World, /
+) -> None:
+    a, b, c = world.open(ttl=10.0)
+    await a.get_or_compute("k", Work("one"))
+    await b.get_or_compute("long", Work("long"), ttl=100.0)
+    await world.mini.pass_time(9)
+    assert await c.get("k") == "one"
+    await world.mini.pass_time(1.1)
+    assert await c.get("k", "none") == "none"
+    await world.settle()
+    assert [cache.statistics()["entries"] for cache in (a, b, c)] == [1, 1, 1]
+    assert a.statistics()["expired_total"] == 1
+    assert await c.get("long") == "long"
 
 
-def test_lives_differ_a_little_so_that_not_all_end_at_once() -> None:
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open(ttl=100.0, jitter_ratio=0.5)
-        for number in range(20):
-            await a.get_or_compute(f"k{number}", Work(number))
-        await world.mini.pass_time(49)
-        assert a.statistics()["entries"] == 20
-        await world.mini.pass_time(26)
-        assert 0 < int(str(a.statistics()["entries"])) < 20
-        await world.mini.pass_time(26)
-        assert a.statistics()["entries"] == 0
+async def test_when_the_host_that_computed_is_away_another_one_removes(world: World, /) -> None:
+    world.mini.lead("b")
+    a, b, c = world.open(ttl=10.0)
+    await a.get_or_compute("k", Work("one"))
+    for cache in (b, c):
+        assert await cache.get("k") == "one"
+    world.mini.cut("a")
+    await world.mini.pass_time(30)
+    assert b.statistics()["entries"] == c.statistics()["entries"] == 0
+    world.mini.heal("a")
 
-    told(scenario)
+
+async def test_lives_differ_a_little_so_that_not_all_end_at_once(world: World, /) -> None:
+    a, _, _ = world.open(ttl=100.0, jitter_ratio=0.5)
+    for number in range(20):
+        await a.get_or_compute(f"k{number}", Work(number))
+    await world.mini.pass_time(49)
+    assert a.statistics()["entries"] == 20
+    await world.mini.pass_time(26)
+    assert 0 < int(str(a.statistics()["entries"])) < 20
+    await world.mini.pass_time(26)
+    assert a.statistics()["entries"] == 0
 
 
 def test_a_full_cache_gives_up_what_nobody_asked_for() -> None:

@@ -13,117 +13,102 @@ from quorate.consistency.events.reader import Copies, RecentIds
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
 from tests.consistency.events.world import World, begin, told, values
 
-
-def test_everybody_sees_the_same_order_once_all_is_everywhere() -> None:
-    async def scenario(world: World) -> None:
-        logs = world.open()
-        for number in range(60):
-            world.pass_ms(number % 3)
-            await logs[number % 3].append(number)
-        orders = [values(await log.read()) for log in logs]
-        assert orders[0] == orders[1] == orders[2] == list(range(60))
-        version = await logs[0].version()
-        assert isinstance(version, dict)
-        assert sorted(version.values()) == [20, 20, 20]
-
-    told(scenario)
+pytestmark = pytest.mark.runner(run=told)
 
 
-def test_appends_at_once_leave_no_gap() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
-        await asyncio.gather(*(a.append(n) for n in range(100)))
-        events = await b.read()
-        assert [event.number for event in events] == list(range(1, 101))
+async def test_everybody_sees_the_same_order_once_all_is_everywhere(world: World, /) -> None:
+    logs = world.open()
+    for number in range(60):
+        world.pass_ms(number % 3)
+        await logs[number % 3].append(number)
+    orders = [values(await log.read()) for log in logs]
+    assert orders[0] == orders[1] == orders[2] == list(range(60))
+    version = await logs[0].version()
+    assert isinstance(version, dict)
+    assert sorted(version.values()) == [20, 20, 20]
 
-    told(scenario)
+
+async def test_appends_at_once_leave_no_gap(world: World, /) -> None:
+    a, b, _ = world.open()
+    await asyncio.gather(*(a.append(n) for n in range(100)))
+    events = await b.read()
+    assert [event.number for event in events] == list(range(1, 101))
 
 
-def test_a_minority_appends_and_its_events_take_their_place_when_it_heals() -> None:
-    async def scenario(world: World) -> None:
-        a, _, c = world.open()
-        await a.append("together")
-        world.cut("c")
+async def test_a_minority_appends_and_its_events_take_their_place_when_it_heals(
+    world: World, /
+) -> None:
+    a, _, c = world.open()
+    await a.append("together")
+    world.cut("c")
+    world.pass_ms(10)
+    await c.append("alone at ten")
+    world.pass_ms(10)
+    await a.append("majority at twenty")
+    seen = await a.read()
+    assert values(seen) == ["together", "majority at twenty"]
+    cursor = a.version_of(seen)
+    world.heal()
+    assert values(await a.read()) == ["together", "alone at ten", "majority at twenty"]
+    assert values(await a.read(after=cursor)) == ["alone at ten"]
+    assert values(await a.read(after=a.version_of(await a.read()))) == []
+
+
+async def test_causality_is_known_and_never_against_the_order(world: World, /) -> None:
+    a, b, c = world.open()
+    await a.append("question")
+    world.pass_ms(-5_000)  # the clock of the answering host is behind
+    await b.read()
+    await b.append("answer")
+    await c.append("aside")
+    question, *others = await a.read()
+    assert question.value == "question"
+    by_value = {event.value: event for event in others}
+    assert question.happened_before(by_value["answer"])
+    assert not by_value["answer"].happened_before(by_value["aside"])
+    assert not by_value["aside"].happened_before(by_value["answer"])
+    assert not question.happened_before(by_value["aside"]), "c had not read it"
+
+
+async def test_pages_between_stamps_and_versions(world: World, /) -> None:
+    a, b, _ = world.open()
+    for number in range(50):
         world.pass_ms(10)
-        await c.append("alone at ten")
-        world.pass_ms(10)
-        await a.append("majority at twenty")
-        seen = await a.read()
-        assert values(seen) == ["together", "majority at twenty"]
-        cursor = a.version_of(seen)
-        world.heal()
-        assert values(await a.read()) == ["together", "alone at ten", "majority at twenty"]
-        assert values(await a.read(after=cursor)) == ["alone at ten"]
-        assert values(await a.read(after=a.version_of(await a.read()))) == []
-
-    told(scenario)
+        await (a, b)[number % 2].append(number)
+    events = await b.read()
+    assert values(await b.read(events[20].stamp, events[29].stamp)) == list(range(20, 30))
+    version = a.version_of(events[:17])
+    assert values(await a.read(to=version)) == list(range(17))
+    assert values(await a.read(after=version, limit=5)) == list(range(17, 22))
+    assert values(await a.read(1 << 62)) == []
+    with pytest.raises(UsageError):
+        await a.read(after=7)
 
 
-def test_causality_is_known_and_never_against_the_order() -> None:
-    async def scenario(world: World) -> None:
-        a, b, c = world.open()
-        await a.append("question")
-        world.pass_ms(-5_000)  # the clock of the answering host is behind
-        await b.read()
-        await b.append("answer")
-        await c.append("aside")
-        question, *others = await a.read()
-        assert question.value == "question"
-        by_value = {event.value: event for event in others}
-        assert question.happened_before(by_value["answer"])
-        assert not by_value["answer"].happened_before(by_value["aside"])
-        assert not by_value["aside"].happened_before(by_value["answer"])
-        assert not question.happened_before(by_value["aside"]), "c had not read it"
-
-    told(scenario)
+async def test_a_page_in_the_middle_of_a_long_log_is_not_a_walk_from_the_start(
+    world: World, /
+) -> None:
+    a, _, _ = world.open()
+    for number in range(2000):
+        world.pass_ms(1)
+        await a.append(number)
+    middle = (await a.read(after={}, limit=1500))[-1].stamp
+    world.ports["a"].reads = 0
+    assert values(await a.read(middle, limit=10)) == list(range(1499, 1509))
+    assert world.ports["a"].reads < 60
 
 
-def test_pages_between_stamps_and_versions() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
-        for number in range(50):
-            world.pass_ms(10)
-            await (a, b)[number % 2].append(number)
-        events = await b.read()
-        assert values(await b.read(events[20].stamp, events[29].stamp)) == list(range(20, 30))
-        version = a.version_of(events[:17])
-        assert values(await a.read(to=version)) == list(range(17))
-        assert values(await a.read(after=version, limit=5)) == list(range(17, 22))
-        assert values(await a.read(1 << 62)) == []
-        with pytest.raises(UsageError):
-            await a.read(after=7)
-
-    told(scenario)
-
-
-def test_a_page_in_the_middle_of_a_long_log_is_not_a_walk_from_the_start() -> None:
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open()
-        for number in range(2000):
-            world.pass_ms(1)
-            await a.append(number)
-        middle = (await a.read(after={}, limit=1500))[-1].stamp
-        world.ports["a"].reads = 0
-        assert values(await a.read(middle, limit=10)) == list(range(1499, 1509))
-        assert world.ports["a"].reads < 60
-
-    told(scenario)
-
-
-def test_strong_and_eventual_events_are_one_log() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
-        await a.append("one")
-        world.pass_ms(5)
-        receipt = await b.append("two", consistency="strong")
-        world.pass_ms(5)
-        await a.append("three")
-        await world.settle()
-        assert values(await b.read()) == ["one", "two", "three"]
-        assert values(await b.read(level="linearizable")) == ["two"]
-        assert receipt.position == (STRONG, 1)
-
-    told(scenario)
+async def test_strong_and_eventual_events_are_one_log(world: World, /) -> None:
+    a, b, _ = world.open()
+    await a.append("one")
+    world.pass_ms(5)
+    receipt = await b.append("two", consistency="strong")
+    world.pass_ms(5)
+    await a.append("three")
+    await world.settle()
+    assert values(await b.read()) == ["one", "two", "three"]
+    assert values(await b.read(level="linearizable")) == ["two"]
+    assert receipt.position == (STRONG, 1)
 
 
 def test_a_host_that_comes_back_goes_on_with_its_strand() -> None:
@@ -139,17 +124,16 @@ def test_a_host_that_comes_back_goes_on_with_its_strand() -> None:
     told(scenario)
 
 
-def test_a_host_that_has_not_all_of_the_store_begins_a_strand_of_its_own() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
-        await a.append("before")
-        world.ports["a"].whole = False
-        again = world.log("a")
-        await again.append("after")
-        assert values(await b.read()) == ["before", "after"]
-        assert len({event.strand for event in await b.read()}) == 2
-
-    told(scenario)
+async def test_a_host_that_has_not_all_of_the_store_begins_a_strand_of_its_own(
+    world: World, /
+) -> None:
+    a, b, _ = world.open()
+    await a.append("before")
+    world.ports["a"].whole = False
+    again = world.log("a")
+    await again.append("after")
+    assert values(await b.read()) == ["before", "after"]
+    assert len({event.strand for event in await b.read()}) == 2
 
 
 def test_a_write_that_failed_leaves_no_gap() -> None:
@@ -180,19 +164,16 @@ def test_a_write_that_may_have_happened_is_not_overwritten() -> None:
     told(scenario)
 
 
-def test_a_retry_with_the_same_id_is_the_same_event() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
-        world.ports["a"].lose_answer = True
-        with pytest.raises(OutcomeUnknown):
-            await a.append("pay", event_id="p1")
-        again = await a.append("pay", event_id="p1")
-        other = await b.append("pay", event_id="p1")
-        assert (again.repeated, other.repeated) == (True, True)
-        assert again.position == other.position
-        assert values(await b.read()) == ["pay"]
-
-    told(scenario)
+async def test_a_retry_with_the_same_id_is_the_same_event(world: World, /) -> None:
+    a, b, _ = world.open()
+    world.ports["a"].lose_answer = True
+    with pytest.raises(OutcomeUnknown):
+        await a.append("pay", event_id="p1")
+    again = await a.append("pay", event_id="p1")
+    other = await b.append("pay", event_id="p1")
+    assert (again.repeated, other.repeated) == (True, True)
+    assert again.position == other.position
+    assert values(await b.read()) == ["pay"]
 
 
 def test_a_retry_after_a_restart_is_the_same_event() -> None:
@@ -220,75 +201,66 @@ def test_one_of_two_made_apart_is_left_after_the_heal() -> None:
     told(scenario)
 
 
-def test_a_store_that_may_refuse_is_always_asked() -> None:
+async def test_a_store_that_may_refuse_is_always_asked(world: World, /) -> None:
     """The fast path must not bypass a store that pauses in a minority."""
 
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open()
-        await a.append("one")
-        asked: list[str] = []
-        port = world.ports["a"]
-        port.plain = False
-        honest = port.put
+    a, _, _ = world.open()
+    await a.append("one")
+    asked: list[str] = []
+    port = world.ports["a"]
+    port.plain = False
+    honest = port.put
 
-        async def put(key: str, value: Any, options: dict[str, Any]) -> Any:
-            asked.append(key)
-            return await honest(key, value, options)
+    async def put(key: str, value: Any, options: dict[str, Any]) -> Any:
+        asked.append(key)
+        return await honest(key, value, options)
 
-        port.put = put  # type: ignore[method-assign]
-        await a.append("two")
-        assert len(asked) == 1
-
-    told(scenario)
+    port.put = put  # type: ignore[method-assign]
+    await a.append("two")
+    assert len(asked) == 1
 
 
-def test_a_gap_is_not_jumped() -> None:
+async def test_a_gap_is_not_jumped(world: World, /) -> None:
     """States can arrive in any order. Events after a gap are hidden until the gap is filled."""
 
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
-        for number in range(3):
-            await a.append(number)
-        port, (event, *_) = world.ports["b"], await b.read()
-        key = f"order:7\0e\0{event.strand}\0{2:012d}"
-        kept = port._values.pop(key)  # pyright: ignore[reportPrivateUsage]
-        assert values(await b.read()) == [0]
-        assert await b.version() == {event.strand: 1}
-        port.take(("put", key, kept))
-        assert values(await b.read()) == [0, 1, 2]
-
-    told(scenario)
+    a, b, _ = world.open()
+    for number in range(3):
+        await a.append(number)
+    port, (event, *_) = world.ports["b"], await b.read()
+    key = f"order:7\0e\0{event.strand}\0{2:012d}"
+    kept = port._values.pop(key)  # pyright: ignore[reportPrivateUsage]
+    assert values(await b.read()) == [0]
+    assert await b.version() == {event.strand: 1}
+    port.take(("put", key, kept))
+    assert values(await b.read()) == [0, 1, 2]
 
 
-def test_a_watch_gives_each_event_once_late_ones_too() -> None:
-    async def scenario(world: World) -> None:
-        a, b, c = world.open()
-        await a.append(1)
-        seen: list[Any] = []
+async def test_a_watch_gives_each_event_once_late_ones_too(world: World, /) -> None:
+    a, b, c = world.open()
+    await a.append(1)
+    seen: list[Any] = []
 
-        async def follow() -> None:
-            async for event in b.watch(0):
-                seen.append(event.value)
-                if len(seen) == 5:
-                    return
+    async def follow() -> None:
+        async for event in b.watch(0):
+            seen.append(event.value)
+            if len(seen) == 5:
+                return
 
-        following = begin(follow())
-        await world.settle()
-        world.cut("c")
-        await c.append(2)
-        world.pass_ms(50)
-        await a.append(3)
-        await world.settle()
-        assert seen == [1, 3]
-        world.heal()
-        await world.settle()
-        assert seen == [1, 3, 2], "it comes when it comes"
-        await a.append(4, consistency="strong")
-        await a.append(5)
-        await following
-        assert seen == [1, 3, 2, 4, 5]
-
-    told(scenario)
+    following = begin(follow())
+    await world.settle()
+    world.cut("c")
+    await c.append(2)
+    world.pass_ms(50)
+    await a.append(3)
+    await world.settle()
+    assert seen == [1, 3]
+    world.heal()
+    await world.settle()
+    assert seen == [1, 3, 2], "it comes when it comes"
+    await a.append(4, consistency="strong")
+    await a.append(5)
+    await following
+    assert seen == [1, 3, 2, 4, 5]
 
 
 # --- injected bugs --------------------------------------------------------------------------------

@@ -35,22 +35,19 @@ async def follow(log, into):
 
 
 @pytest.mark.parametrize(("size", "replicas"), [(1, 3), (3, 3), (5, 2)])
-def test_a_second_append_at_any_level_repeats_the_first(size, replicas):
-    async def scenario():
-        async with running(size, replicas=replicas) as (_, stores):
-            for one, other, host in product(LEVELS, LEVELS, sorted({"a", max(stores)})):
-                name = f"{one} {other} {host}"
-                await stores["a"].events(name).append(1, event_id="x", consistency=one)
-                await pass_time(0.3)
-                log = stores[host].events(name)
-                again = await log.append(2, event_id="x", consistency=other)
-                assert (again.repeated, again.event.value) == (True, 1)
-                await pass_time(0.3)
-                assert values(await log.read()) == values(await paged(log)) == [1]
-                strong = [1] if "strong" in (one, other) else []
-                assert values(await log.read(level="linearizable")) == strong
-
-    run_scenario(scenario())
+async def test_a_second_append_at_any_level_repeats_the_first(size, replicas):
+    async with running(size, replicas=replicas) as (_, stores):
+        for one, other, host in product(LEVELS, LEVELS, sorted({"a", max(stores)})):
+            name = f"{one} {other} {host}"
+            await stores["a"].events(name).append(1, event_id="x", consistency=one)
+            await pass_time(0.3)
+            log = stores[host].events(name)
+            again = await log.append(2, event_id="x", consistency=other)
+            assert (again.repeated, again.event.value) == (True, 1)
+            await pass_time(0.3)
+            assert values(await log.read()) == values(await paged(log)) == [1]
+            strong = [1] if "strong" in (one, other) else []
+            assert values(await log.read(level="linearizable")) == strong
 
 
 async def appended_apart(size, options):
@@ -107,32 +104,26 @@ def test_an_event_that_arrives_before_its_index_entry_is_shown_once():
     assert [shown.admit(event), shown.admit(event._replace(strand="2.01"))] == [True, False]
 
 
-def test_copies_that_an_earlier_release_stored_are_seen_once():
-    async def scenario():
-        async with running(1) as (_, stores):
-            store, keys = stores["a"], Keys("old")
-            for stamp, strand in enumerate(("1.a", "2.b"), 1):
-                event = Event("old", strand, 1, stamp, "a", 1, strand, None, None, "x", {})
-                await store.g_set(keys.strands).add(strand)
-                await store.put(keys.event_id("x"), [strand, 1])
-                await store.put(keys.event(strand, 1), to_row(event))
-            log = store.events("old")
-            assert (await log.append(0, event_id="x", consistency="strong")).repeated
-            assert values(await log.read()) == ["2.b"]
-
-    run_scenario(scenario())
+async def test_copies_that_an_earlier_release_stored_are_seen_once():
+    async with running(1) as (_, stores):
+        store, keys = stores["a"], Keys("old")
+        for stamp, strand in enumerate(("1.a", "2.b"), 1):
+            event = Event("old", strand, 1, stamp, "a", 1, strand, None, None, "x", {})
+            await store.g_set(keys.strands).add(strand)
+            await store.put(keys.event_id("x"), [strand, 1])
+            await store.put(keys.event(strand, 1), to_row(event))
+        log = store.events("old")
+        assert (await log.append(0, event_id="x", consistency="strong")).repeated
+        assert values(await log.read()) == ["2.b"]
 
 
-def test_a_retry_with_an_expected_version_is_repeated_and_joins_the_session():
-    async def scenario():
-        async with running(1) as (cluster, stores):
-            log, session = stores["a"].events("log"), cluster.hosts["a"].session()
-            how = {"consistency": "strong", "event_id": "x", "expected_version": 0}
-            first = await log.append(1, **how)
-            assert (await log.append(1, session=session, **how)).repeated
-            assert session.past.strong >= first.index
-
-    run_scenario(scenario())
+async def test_a_retry_with_an_expected_version_is_repeated_and_joins_the_session():
+    async with running(1) as (cluster, stores):
+        log, session = stores["a"].events("log"), cluster.hosts["a"].session()
+        how = {"consistency": "strong", "event_id": "x", "expected_version": 0}
+        first = await log.append(1, **how)
+        assert (await log.append(1, session=session, **how)).repeated
+        assert session.past.strong >= first.index
 
 
 class Ledger(quorate.Agent):
@@ -144,15 +135,12 @@ class Ledger(quorate.Agent):
         return values(await self.state.events(name).read())
 
 
-def test_the_log_of_an_agent_has_an_id_once_within_and_across_turns():
-    async def scenario():
-        async with running(1) as (cluster, _):
-            ledger = await cluster.hosts["a"].agents.start(Ledger, "ledger")
-            for one, other in product(LEVELS, LEVELS):
-                together, apart = f"{one} and {other}", f"{one} then {other}"
-                assert await ledger.add(together, [one, other]) == [False, True]
-                assert await ledger.add(apart, [one]) == [False]
-                assert await ledger.add(apart, [other]) == [True]
-                assert await ledger.read(together) == await ledger.read(apart) == [1]
-
-    run_scenario(scenario())
+async def test_the_log_of_an_agent_has_an_id_once_within_and_across_turns():
+    async with running(1) as (cluster, _):
+        ledger = await cluster.hosts["a"].agents.start(Ledger, "ledger")
+        for one, other in product(LEVELS, LEVELS):
+            together, apart = f"{one} and {other}", f"{one} then {other}"
+            assert await ledger.add(together, [one, other]) == [False, True]
+            assert await ledger.add(apart, [one]) == [False]
+            assert await ledger.add(apart, [other]) == [True]
+            assert await ledger.read(together) == await ledger.read(apart) == [1]

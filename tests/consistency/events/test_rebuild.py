@@ -28,6 +28,8 @@ from quorate.core.errors import Unreadable
 from quorate.core.machine import commands
 from tests.consistency.events.world import EMPTY, World, told, total, values
 
+pytestmark = pytest.mark.runner(run=told)
+
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 
 
@@ -49,51 +51,47 @@ def test_any_version_can_be_rebuilt() -> None:
     told(scenario)
 
 
-def test_a_second_rebuild_reads_only_what_is_new() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open(snapshot_every=10)
-        for number in range(95):
-            await a.append(number)
-        await a.rebuild(total, EMPTY)
-        assert folded(a) == 95
-        for number in range(95, 100):
-            await a.append(number)
-        assert (await a.rebuild(total, EMPTY))["order"] == list(range(100))
-        assert folded(a) == 100
-        assert (await b.rebuild(total, EMPTY))["order"] == list(range(100))
-        assert folded(b) == 5, "another host uses the snapshot too"
-
-    told(scenario)
+async def test_a_second_rebuild_reads_only_what_is_new(world: World, /) -> None:
+    a, b, _ = world.open(snapshot_every=10)
+    for number in range(95):
+        await a.append(number)
+    await a.rebuild(total, EMPTY)
+    assert folded(a) == 95
+    for number in range(95, 100):
+        await a.append(number)
+    assert (await a.rebuild(total, EMPTY))["order"] == list(range(100))
+    assert folded(a) == 100
+    assert (await b.rebuild(total, EMPTY))["order"] == list(range(100))
+    assert folded(b) == 5, "another host uses the snapshot too"
 
 
-def test_an_event_that_cannot_be_read_is_left_out_and_told_and_nothing_is_kept_of_it() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open(consistency="strong", snapshot_every=10)
-        for number in range(1, 31):
-            await a.append(number)
-        await world.settle()
-        port = world.ports["b"]
-        key = Keys(a.name).event(STRONG, 5)
-        row = port.group.machine.kv_get(key, "e:orders")
-        assert row is not None
-        later = row.value.replace(b"\x05\xf6\xf6\xf6", b"\xd9\xea\x60\x01\xf6\xf6\xf6")
-        await port.group.propose(commands.put(key, later, 0, "e:orders"), 100, None)
-        rest = [number for number in range(1, 31) if number != 5]
-        assert (await b.rebuild(total, EMPTY))["order"] == rest
-        assert "event 5 of strand 'strong' is unreadable" in port.problems[0]
-        assert port.snapshot_keys == [], "a later version will read it"
-        events = await b.read(from_=4, to=6)
-        assert [event.number for event in events] == [4, 5, 6]
-        assert isinstance(events[1].value, Unreadable)
-        seen: list[int] = []
-        async with aclosing(b.watch(from_=1)) as watch:
-            async for event in watch:
-                seen.append(event.number)
-                if event.number == 30:
-                    break
-        assert seen == list(range(1, 31))
-
-    told(scenario)
+async def test_an_event_that_cannot_be_read_is_left_out_and_told_and_nothing_is_kept_of_it(
+    world: World, /
+) -> None:
+    a, b, _ = world.open(consistency="strong", snapshot_every=10)
+    for number in range(1, 31):
+        await a.append(number)
+    await world.settle()
+    port = world.ports["b"]
+    key = Keys(a.name).event(STRONG, 5)
+    row = port.group.machine.kv_get(key, "e:orders")
+    assert row is not None
+    later = row.value.replace(b"\x05\xf6\xf6\xf6", b"\xd9\xea\x60\x01\xf6\xf6\xf6")
+    await port.group.propose(commands.put(key, later, 0, "e:orders"), 100, None)
+    rest = [number for number in range(1, 31) if number != 5]
+    assert (await b.rebuild(total, EMPTY))["order"] == rest
+    assert "event 5 of strand 'strong' is unreadable" in port.problems[0]
+    assert port.snapshot_keys == [], "a later version will read it"
+    events = await b.read(from_=4, to=6)
+    assert [event.number for event in events] == [4, 5, 6]
+    assert isinstance(events[1].value, Unreadable)
+    seen: list[int] = []
+    async with aclosing(b.watch(from_=1)) as watch:
+        async for event in watch:
+            seen.append(event.number)
+            if event.number == 30:
+                break
+    assert seen == list(range(1, 31))
 
 
 def test_a_late_event_is_folded_in_its_place() -> None:
@@ -152,50 +150,41 @@ def test_strong_and_all_are_two_views_of_one_fold() -> None:
     told(scenario)
 
 
-def test_broken_snapshots_cost_time_and_nothing_else() -> None:
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open(snapshot_every=5)
-        for number in range(20):
-            await a.append(number)
-        await a.rebuild(total, EMPTY)
-        assert world.ports["a"].snapshot_keys
-        for port in world.ports.values():
-            port.break_snapshots()
-        assert (await a.rebuild(total, EMPTY))["order"] == list(range(20))
-
-    told(scenario)
+async def test_broken_snapshots_cost_time_and_nothing_else(world: World, /) -> None:
+    a, _, _ = world.open(snapshot_every=5)
+    for number in range(20):
+        await a.append(number)
+    await a.rebuild(total, EMPTY)
+    assert world.ports["a"].snapshot_keys
+    for port in world.ports.values():
+        port.break_snapshots()
+    assert (await a.rebuild(total, EMPTY))["order"] == list(range(20))
 
 
-def test_a_state_that_cannot_be_kept_is_computed_anew() -> None:
+async def test_a_state_that_cannot_be_kept_is_computed_anew(world: World, /) -> None:
     def collect(state: Any, event: Event) -> Any:
         return {*(state or ()), event.value}
 
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open(snapshot_every=5)
-        for number in range(20):
-            await a.append(number)
-        assert await a.rebuild(collect) == set(range(20))
-        assert await a.rebuild(collect) == set(range(20))
-        assert int(str(a.statistics()["snapshots_not_kept_total"])) > 0
-
-    told(scenario)
+    a, _, _ = world.open(snapshot_every=5)
+    for number in range(20):
+        await a.append(number)
+    assert await a.rebuild(collect) == set(range(20))
+    assert await a.rebuild(collect) == set(range(20))
+    assert int(str(a.statistics()["snapshots_not_kept_total"])) > 0
 
 
-def test_a_fold_may_change_the_state_it_is_given() -> None:
+async def test_a_fold_may_change_the_state_it_is_given(world: World, /) -> None:
     def append(state: list[Any], event: Event) -> list[Any]:
         state.append(event.value)
         return state
 
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open(snapshot_every=3)
-        start: list[Any] = []
-        for number in range(10):
-            await a.append(number)
-        assert await a.rebuild(append, start) == list(range(10))
-        assert start == []
-        assert await a.rebuild(append, start) == list(range(10))
-
-    told(scenario)
+    a, _, _ = world.open(snapshot_every=3)
+    start: list[Any] = []
+    for number in range(10):
+        await a.append(number)
+    assert await a.rebuild(append, start) == list(range(10))
+    assert start == []
+    assert await a.rebuild(append, start) == list(range(10))
 
 
 # --- pure components ------------------------------------------------------------------------------

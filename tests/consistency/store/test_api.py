@@ -22,6 +22,8 @@ from quorate import (
 )
 from tests.consistency.store.conftest import World, everywhere, until
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 
 @dataclass
 class Line:
@@ -147,17 +149,14 @@ def test_bounded_reads_hold_what_was_acknowledged_before(world: World) -> None:
     world.run(scenario())
 
 
-def test_volatile_updates_are_said_to_be_volatile(world: World) -> None:
-    async def scenario() -> None:
-        a, _, _ = world.hosts
-        store = a.store(world.name(), durable=False)
-        receipt = await store.put("k", 1)
-        assert not receipt.durable
-        assert await store.get("k") == 1
-        assert (await store.put("k", 2, durable=True)).durable
-        assert not (await a.store(store.name).put("k", 3, durable=False)).durable
-
-    world.run(scenario())
+async def test_volatile_updates_are_said_to_be_volatile(world: World) -> None:
+    a, _, _ = world.hosts
+    store = a.store(world.name(), durable=False)
+    receipt = await store.put("k", 1)
+    assert not receipt.durable
+    assert await store.get("k") == 1
+    assert (await store.put("k", 2, durable=True)).durable
+    assert not (await a.store(store.name).put("k", 3, durable=False)).durable
 
 
 def test_concurrent_values_by_resolver(world: World) -> None:
@@ -209,115 +208,98 @@ def test_concurrent_values_by_resolver(world: World) -> None:
     world.run(scenario())
 
 
-def test_the_conflict_feed_is_followed_and_resumed(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
-        name = world.name()
-        one, other = a.store(name), b.store(name)
-        await one.put("warm", 1, wait_for=3)
-        await other.get("warm")
-        feed = one.conflicts()
+async def test_the_conflict_feed_is_followed_and_resumed(world: World) -> None:
+    a, b, _ = world.hosts
+    name = world.name()
+    one, other = a.store(name), b.store(name)
+    await one.put("warm", 1, wait_for=3)
+    await other.get("warm")
+    feed = one.conflicts()
+    waiting = asyncio.ensure_future(anext(feed))
+    for n in range(3):
+        await asyncio.gather(one.put(f"k{n}", "x", wait_for=3), other.put(f"k{n}", "y"))
+        first = await asyncio.wait_for(waiting, 5)
+        assert first.key == f"k{n}"
+        assert {first.winner, *first.losers} == {"x", "y"}
         waiting = asyncio.ensure_future(anext(feed))
-        for n in range(3):
-            await asyncio.gather(one.put(f"k{n}", "x", wait_for=3), other.put(f"k{n}", "y"))
-            first = await asyncio.wait_for(waiting, 5)
-            assert first.key == f"k{n}"
-            assert {first.winner, *first.losers} == {"x", "y"}
-            waiting = asyncio.ensure_future(anext(feed))
-        waiting.cancel()
-        await asyncio.gather(waiting, return_exceptions=True)
-        rows = [row async for row in one.conflicts(follow=False)]
-        later = [row async for row in one.conflicts(after=rows[0].position, follow=False)]
-        assert later == rows[1:]
-
-    world.run(scenario())
+    waiting.cancel()
+    await asyncio.gather(waiting, return_exceptions=True)
+    rows = [row async for row in one.conflicts(follow=False)]
+    later = [row async for row in one.conflicts(after=rows[0].position, follow=False)]
+    assert later == rows[1:]
 
 
-def test_a_merge_function_that_fails_loses_nothing(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
+async def test_a_merge_function_that_fails_loses_nothing(world: World) -> None:
+    a, b, _ = world.hosts
 
-        def by_qty(values: list[Any]) -> Any:
-            return max(values, key=lambda value: (value["qty"], str(value)))
+    def by_qty(values: list[Any]) -> Any:
+        return max(values, key=lambda value: (value["qty"], str(value)))
 
-        name = world.name()
-        stores = [h.store(name, resolver="merge", merge=by_qty) for h in (a, b)]
-        await stores[0].put("warm", {"qty": 1}, wait_for=3)
-        await stores[1].get("warm")
-        for n in range(20):  # until neither put had seen the other one
-            k = f"k{n}"
-            await asyncio.gather(
-                stores[0].put(k, {"count": 1}, wait_for=3), stores[1].put(k, {"qty": 2}, wait_for=3)
-            )
-            if len(await stores[0].siblings(k)) == 2:
-                break
-        with pytest.raises(
-            Siblings, match=r"could not be merged: the merge function raised KeyError"
-        ):
-            await stores[0].get(k)
-        assert [row.reason async for row in stores[0].conflicts(follow=False)] == ["siblings"]
-        without = world.hosts[2].store(name)
-        seen = stores[0].versions_seen(k)
-        await until(world.hosts[2], lambda: seen.items() <= without.versions_seen(k).items())
-        with pytest.raises(Siblings):
-            await without.get(k)
-
-    world.run(scenario())
-
-
-def test_what_a_store_is_is_decided_once(world: World) -> None:
-    async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
-        await a.store(name, replicas=2, resolver="siblings").put("k", 1, wait_for=2)
-        await until(b, lambda: b.stores.request_handler.plane.catalog.peek(name))
-        with pytest.raises(ConfigError, match="replicas=2, but this call passes replicas=3"):
-            b.store(name, replicas=3, resolver="siblings")
-        with pytest.raises(ConfigError, match="resolver='siblings'"):
-            b.store(name, resolver="lww")
-        assert await b.store(name).get("k") == 1, "left out, it is what was decided"
-        other = world.name()
-        answers = await asyncio.gather(
-            a.store(other, replicas=2).put("k", 1),
-            c.store(other, replicas=1).put("k", 1),
-            return_exceptions=True,
+    name = world.name()
+    stores = [h.store(name, resolver="merge", merge=by_qty) for h in (a, b)]
+    await stores[0].put("warm", {"qty": 1}, wait_for=3)
+    await stores[1].get("warm")
+    for n in range(20):  # until neither put had seen the other one
+        k = f"k{n}"
+        await asyncio.gather(
+            stores[0].put(k, {"count": 1}, wait_for=3), stores[1].put(k, {"qty": 2}, wait_for=3)
         )
-        assert sum(isinstance(answer, ConfigError) for answer in answers) == 1
-
-    world.run(scenario())
-
-
-def test_keys_are_listed_in_order(world: World) -> None:
-    async def scenario() -> None:
-        a, _, _ = world.hosts
-        store = a.store(world.name())
-        await asyncio.gather(*(store.put(f"k/{n}", n) for n in range(5)))
-        await store.put("other", 1)
-        await store.put("k/strong", 1, consistency="strong")
-        await store.pn_counter("k/count").increment()
-        await store.delete("k/3")
-        assert await store.keys("k/") == ["k/0", "k/1", "k/2", "k/4", "k/count", "k/strong"]
-        assert await store.keys("k/", after="k/1", limit=2) == ["k/2", "k/4"]
-        with pytest.raises(UsageError, match="limit must be 1 to 10000"):
-            await store.keys(limit=0)
-
-    world.run(scenario())
+        if len(await stores[0].siblings(k)) == 2:
+            break
+    with pytest.raises(Siblings, match=r"could not be merged: the merge function raised KeyError"):
+        await stores[0].get(k)
+    assert [row.reason async for row in stores[0].conflicts(follow=False)] == ["siblings"]
+    without = world.hosts[2].store(name)
+    seen = stores[0].versions_seen(k)
+    await until(world.hosts[2], lambda: seen.items() <= without.versions_seen(k).items())
+    with pytest.raises(Siblings):
+        await without.get(k)
 
 
-def test_changes_are_heard(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
-        name = world.name()
-        heard: list[tuple[str, str]] = []
-        stop = b.store(name).on_change(lambda store, key: heard.append((store, key)))
-        await a.store(name).put("k", 1, wait_for=3)
-        assert heard == [(name, "k")]
-        stop()
-        stop()
-        await a.store(name).put("k", 2, wait_for=3)
-        assert len(heard) == 1
+async def test_what_a_store_is_is_decided_once(world: World) -> None:
+    a, b, c = world.hosts
+    name = world.name()
+    await a.store(name, replicas=2, resolver="siblings").put("k", 1, wait_for=2)
+    await until(b, lambda: b.stores.request_handler.plane.catalog.peek(name))
+    with pytest.raises(ConfigError, match="replicas=2, but this call passes replicas=3"):
+        b.store(name, replicas=3, resolver="siblings")
+    with pytest.raises(ConfigError, match="resolver='siblings'"):
+        b.store(name, resolver="lww")
+    assert await b.store(name).get("k") == 1, "left out, it is what was decided"
+    other = world.name()
+    answers = await asyncio.gather(
+        a.store(other, replicas=2).put("k", 1),
+        c.store(other, replicas=1).put("k", 1),
+        return_exceptions=True,
+    )
+    assert sum(isinstance(answer, ConfigError) for answer in answers) == 1
 
-    world.run(scenario())
+
+async def test_keys_are_listed_in_order(world: World) -> None:
+    a, _, _ = world.hosts
+    store = a.store(world.name())
+    await asyncio.gather(*(store.put(f"k/{n}", n) for n in range(5)))
+    await store.put("other", 1)
+    await store.put("k/strong", 1, consistency="strong")
+    await store.pn_counter("k/count").increment()
+    await store.delete("k/3")
+    assert await store.keys("k/") == ["k/0", "k/1", "k/2", "k/4", "k/count", "k/strong"]
+    assert await store.keys("k/", after="k/1", limit=2) == ["k/2", "k/4"]
+    with pytest.raises(UsageError, match="limit must be 1 to 10000"):
+        await store.keys(limit=0)
+
+
+async def test_changes_are_heard(world: World) -> None:
+    a, b, _ = world.hosts
+    name = world.name()
+    heard: list[tuple[str, str]] = []
+    stop = b.store(name).on_change(lambda store, key: heard.append((store, key)))
+    await a.store(name).put("k", 1, wait_for=3)
+    assert heard == [(name, "k")]
+    stop()
+    stop()
+    await a.store(name).put("k", 2, wait_for=3)
+    assert len(heard) == 1
 
 
 def test_a_type_is_never_changed(world: World) -> None:

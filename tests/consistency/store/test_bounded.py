@@ -14,26 +14,23 @@ BOUNDS = (bounded(ms=1), bounded(versions=0))
 
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("leader_dies", [True, False])
-def test_reads_answer_from_the_moment_a_host_dies(size, leader_dies):
-    async def scenario():
-        async with running(size) as (cluster, stores):
-            hosts = cluster.hosts.values()
-            dead = next(host.id for host in hosts if host.group.leads == leader_dies)
-            reader, writer = [name for name in stores if name != dead][:2]
-            key = key_owned(cluster, by=dead, not_by=reader * (size > 3))
-            await stores[dead].put(key, "before", wait_for=3)
-            await cluster.kill(dead)
-            assert await stores[reader].get(key, level=BOUNDS[0]) == "before"
-            for bound in BOUNDS:
-                for level in ("eventual", "strong"):
-                    await stores[writer].put(key, f"{bound} {level}", consistency=level)
-                    await pass_time(0.002 if bound.ms else 0)
-                    entry = await stores[reader].get_entry(key, level=bound, timeout=1)
-                    assert (entry.value, entry.degraded) == (f"{bound} {level}", True)
-            with pytest.raises(StaleReplica):
-                await stores[reader].get(key, level=BOUNDS[0], on_partition="pause", timeout=1)
-
-    run_scenario(scenario())
+async def test_reads_answer_from_the_moment_a_host_dies(size, leader_dies):
+    async with running(size) as (cluster, stores):
+        hosts = cluster.hosts.values()
+        dead = next(host.id for host in hosts if host.group.leads == leader_dies)
+        reader, writer = [name for name in stores if name != dead][:2]
+        key = key_owned(cluster, by=dead, not_by=reader * (size > 3))
+        await stores[dead].put(key, "before", wait_for=3)
+        await cluster.kill(dead)
+        assert await stores[reader].get(key, level=BOUNDS[0]) == "before"
+        for bound in BOUNDS:
+            for level in ("eventual", "strong"):
+                await stores[writer].put(key, f"{bound} {level}", consistency=level)
+                await pass_time(0.002 if bound.ms else 0)
+                entry = await stores[reader].get_entry(key, level=bound, timeout=1)
+                assert (entry.value, entry.degraded) == (f"{bound} {level}", True)
+        with pytest.raises(StaleReplica):
+            await stores[reader].get(key, level=BOUNDS[0], on_partition="pause", timeout=1)
 
 
 async def only_another_owner_has_the_write():
@@ -59,17 +56,14 @@ def test_a_read_that_asks_no_other_owner_is_caught(monkeypatch):
         run_scenario(only_another_owner_has_the_write())
 
 
-def test_the_minority_refuses_and_the_full_bound_returns_after_the_heal():
-    async def scenario():
-        async with running(3) as (cluster, stores):
-            await isolate(cluster, "a")
-            await stores["a"].put("k", 1)
-            with pytest.raises(StaleReplica):
-                await stores["a"].get("k", level=BOUNDS[0], timeout=1)
-            entry = await stores["b"].get_entry("k", level=BOUNDS[0])
-            assert (entry.value, entry.degraded) == (None, True)
-            await rejoin(cluster)
-            entry = await stores["b"].get_entry("k", level=BOUNDS[0])
-            assert (entry.value, entry.degraded) == (1, False)
-
-    run_scenario(scenario())
+async def test_the_minority_refuses_and_the_full_bound_returns_after_the_heal():
+    async with running(3) as (cluster, stores):
+        await isolate(cluster, "a")
+        await stores["a"].put("k", 1)
+        with pytest.raises(StaleReplica):
+            await stores["a"].get("k", level=BOUNDS[0], timeout=1)
+        entry = await stores["b"].get_entry("k", level=BOUNDS[0])
+        assert (entry.value, entry.degraded) == (None, True)
+        await rejoin(cluster)
+        entry = await stores["b"].get_entry("k", level=BOUNDS[0])
+        assert (entry.value, entry.degraded) == (1, False)

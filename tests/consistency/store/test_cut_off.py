@@ -120,25 +120,22 @@ def _refuse(peer: str, args: list[object], reply: object) -> None:
     raise Unavailable("planted: nobody helps")
 
 
-def test_calls_of_a_stopping_host_end() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(2, **FAST) as cluster:
-            a, b = cluster.hosts.values()
-            store = a.store("s", replicas=2)
-            await store.put("k", 1, wait_for=2)
-            await cluster.kill(b)
-            waiting = [
-                asyncio.ensure_future(store.put("k", 2, wait_for=2, timeout=60)),
-                asyncio.ensure_future(store.get("k", level=bounded(ms=1), timeout=60)),
-                asyncio.ensure_future(anext(store.conflicts())),
-            ]
-            await asyncio.sleep(0)
-            await cluster.stop_host(a)
-            for ended in await asyncio.gather(*waiting, return_exceptions=True):
-                assert isinstance(ended, Unavailable), ended
-            with pytest.raises(Unavailable):
-                await store.put("k", 3)
-            with pytest.raises(Unavailable):
-                await store.get("k", session=a.session())
-
-    run_scenario(scenario())
+async def test_calls_of_a_stopping_host_end() -> None:
+    async with VirtualCluster.local(2, **FAST) as cluster:
+        a, b = cluster.hosts.values()
+        store = a.store("s", replicas=2)
+        await store.put("k", 1, wait_for=2)
+        await cluster.kill(b)
+        waiting = [
+            asyncio.ensure_future(store.put("k", 2, wait_for=2, timeout=60)),
+            asyncio.ensure_future(store.get("k", level=bounded(ms=1), timeout=60)),
+            asyncio.ensure_future(anext(store.conflicts())),
+        ]
+        await asyncio.sleep(0)
+        await cluster.stop_host(a)
+        for ended in await asyncio.gather(*waiting, return_exceptions=True):
+            assert isinstance(ended, Unavailable), ended
+        with pytest.raises(Unavailable):
+            await store.put("k", 3)
+        with pytest.raises(Unavailable):
+            await store.get("k", session=a.session())

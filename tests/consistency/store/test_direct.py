@@ -17,7 +17,7 @@ from quorate.core.group.kv import KV
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from tests.consistency.store.conftest import until
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
 async def pass_time(host: Host, seconds: float) -> None:
@@ -31,106 +31,94 @@ def counted(owner: type, name: str):
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
-def test_both_paths_give_the_same_receipts(hosts: int) -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(hosts, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            store = a.store("s")
-            await store.put("warm", 1)
-            await pass_time(a, 5)
-            keys = (key for key in map(str, range(100)) if a.stores.replica.owns("s", key))
-            key, counter = next(keys), store.pn_counter(next(keys))
-            calls = [
-                *((lambda **how: store.put(key, 1, **how), one) for one in ("strong", "eventual")),
-                *((counter.increment, one) for one in ("crdt", "session", None)),
-            ]
-            for call, level in calls:
-                general = await call(consistency=level, wait_for=1)
-                with counted(Writes, "put") as puts, counted(Writes, "operate") as operations:
-                    direct = await call(consistency=level, timeout=3)
-                assert not puts.called and not operations.called
-                actor, seq, stamp = direct.version
-                assert (actor, seq - 1) == general.dot and stamp > general.version.stamp
-                vector = {actor: seq} if actor else {}
-                assert direct.past == (vector, direct.index or 0, stamp) and direct.replicas
-                moving = {"version": 0, "index": 0, "past": 0, "replicas": 0}
-                assert direct._replace(**moving) == general._replace(**moving)
-            with pytest.raises(WrongType):
-                await store.put(counter.key, 1, consistency="strong")
-            for wrong in ({"consistency": "best"}, {"consistency": ["x"]}, {"timeout": -1}):
-                with pytest.raises(UsageError):
-                    await store.put(key, 2, **wrong)
-                with pytest.raises(UsageError):
-                    await counter.increment(**wrong)
-            assert (await store.get(key), await counter.value()) == (1, 6)
-
-    run_scenario(scenario())
+async def test_both_paths_give_the_same_receipts(hosts: int) -> None:
+    async with VirtualCluster.local(hosts, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        store = a.store("s")
+        await store.put("warm", 1)
+        await pass_time(a, 5)
+        keys = (key for key in map(str, range(100)) if a.stores.replica.owns("s", key))
+        key, counter = next(keys), store.pn_counter(next(keys))
+        calls = [
+            *((lambda **how: store.put(key, 1, **how), one) for one in ("strong", "eventual")),
+            *((counter.increment, one) for one in ("crdt", "session", None)),
+        ]
+        for call, level in calls:
+            general = await call(consistency=level, wait_for=1)
+            with counted(Writes, "put") as puts, counted(Writes, "operate") as operations:
+                direct = await call(consistency=level, timeout=3)
+            assert not puts.called and not operations.called
+            actor, seq, stamp = direct.version
+            assert (actor, seq - 1) == general.dot and stamp > general.version.stamp
+            vector = {actor: seq} if actor else {}
+            assert direct.past == (vector, direct.index or 0, stamp) and direct.replicas
+            moving = {"version": 0, "index": 0, "past": 0, "replicas": 0}
+            assert direct._replace(**moving) == general._replace(**moving)
+        with pytest.raises(WrongType):
+            await store.put(counter.key, 1, consistency="strong")
+        for wrong in ({"consistency": "best"}, {"consistency": ["x"]}, {"timeout": -1}):
+            with pytest.raises(UsageError):
+                await store.put(key, 2, **wrong)
+            with pytest.raises(UsageError):
+                await counter.increment(**wrong)
+        assert (await store.get(key), await counter.value()) == (1, 6)
 
 
-def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, _ = cluster.hosts.values()
-            strong, other = a.store("s", consistency="strong"), b.store("t")
-            await asyncio.gather(strong.put("warm", 1), other.put("k", "eventual"))
-            await pass_time(a, 5)
-            await other.put("k", "eventual", wait_for=3)
-            with (
-                counted(TimestampedRecords, "put") as singly,
-                counted(Machine, "kv_range") as scans,
-            ):
-                for _ in range(10):
-                    await asyncio.gather(*(strong.put(str(n), n) for n in range(16)))
-                    await other.put("k", "eventual")
-                    await pass_time(a, 0.06)
-            spaces = {
-                call.kwargs.get(name) for call in scans.call_args_list for name in ("ns", "prefix")
-            }
-            assert not singly.called and not {"s:t", "store/"} & spaces
-            await a.store("t").put("k", "strong", consistency="strong")
-            await b.kv.get("anything")  # b has applied the write
-            assert await other.get("k") == "strong"
-
-    run_scenario(scenario())
+async def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, _ = cluster.hosts.values()
+        strong, other = a.store("s", consistency="strong"), b.store("t")
+        await asyncio.gather(strong.put("warm", 1), other.put("k", "eventual"))
+        await pass_time(a, 5)
+        await other.put("k", "eventual", wait_for=3)
+        with (
+            counted(TimestampedRecords, "put") as singly,
+            counted(Machine, "kv_range") as scans,
+        ):
+            for _ in range(10):
+                await asyncio.gather(*(strong.put(str(n), n) for n in range(16)))
+                await other.put("k", "eventual")
+                await pass_time(a, 0.06)
+        spaces = {
+            call.kwargs.get(name) for call in scans.call_args_list for name in ("ns", "prefix")
+        }
+        assert not singly.called and not {"s:t", "store/"} & spaces
+        await a.store("t").put("k", "strong", consistency="strong")
+        await b.kv.get("anything")  # b has applied the write
+        assert await other.get("k") == "strong"
 
 
-def test_a_snapshot_may_bring_the_first_strong_record_and_a_new_store() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            store, plane = a.store("s"), a.stores.request_handler.plane
-            await store.put("k", "eventual")
-            await pass_time(a, 1)
-            with patch.object(a.stores, "on_applied"):
-                await plane.strong.put("s", "k", b"\x01", timeout_s=5)
-                definition = {"resolver": "lww", "replicas": 1}
-                await KV(a.stores._host.group, "quorate").put("store/new", definition)
-            with patch.object(Machine, "entry_events", []):
-                a.stores.on_applied()
-            await pass_time(a, 1)
-            assert await store.get("k") == 1 and "new" in plane.catalog.agreed
-
-    run_scenario(scenario())
+async def test_a_snapshot_may_bring_the_first_strong_record_and_a_new_store() -> None:
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        store, plane = a.store("s"), a.stores.request_handler.plane
+        await store.put("k", "eventual")
+        await pass_time(a, 1)
+        with patch.object(a.stores, "on_applied"):
+            await plane.strong.put("s", "k", b"\x01", timeout_s=5)
+            definition = {"resolver": "lww", "replicas": 1}
+            await KV(a.stores._host.group, "quorate").put("store/new", definition)
+        with patch.object(Machine, "entry_events", []):
+            a.stores.on_applied()
+        await pass_time(a, 1)
+        assert await store.get("k") == 1 and "new" in plane.catalog.agreed
 
 
 @pytest.mark.parametrize("missed", [False, True], ids=["applied", "skipped"])
 @pytest.mark.parametrize("keys_max", [1, 100])
-def test_a_missing_strong_record_is_looked_up_once(monkeypatch, missed, keys_max) -> None:
+async def test_a_missing_strong_record_is_looked_up_once(monkeypatch, missed, keys_max) -> None:
     monkeypatch.setattr(strong_plane, "ABSENT_KEYS_MAX", keys_max)
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            store, strong = a.store("s"), a.stores.request_handler.plane.strong
-            await store.put("other", 1, consistency="strong")
-            with counted(StrongPlane, "peek") as looks:
-                for key in "jjjkkk":
-                    await store.put(key, 1)
-                    await store.put("other", 1, consistency="strong")
-            assert looks.call_count == 2 and len(strong._absent["s"]) == min(2, keys_max)
-            with patch.object(a.stores, "on_applied") if missed else nullcontext():
-                receipt = await store.put("k", 2, consistency="strong")
-                await a.kv.put("later", 1)
-            assert strong.stamp_of("s", "k") == receipt.version.stamp
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        store, strong = a.store("s"), a.stores.request_handler.plane.strong
+        await store.put("other", 1, consistency="strong")
+        with counted(StrongPlane, "peek") as looks:
+            for key in "jjjkkk":
+                await store.put(key, 1)
+                await store.put("other", 1, consistency="strong")
+        assert looks.call_count == 2 and len(strong._absent["s"]) == min(2, keys_max)
+        with patch.object(a.stores, "on_applied") if missed else nullcontext():
+            receipt = await store.put("k", 2, consistency="strong")
+            await a.kv.put("later", 1)
+        assert strong.stamp_of("s", "k") == receipt.version.stamp

@@ -5,6 +5,8 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
+import pytest
+
 from quorate.bench.guard.count import Steps
 from quorate.consistency.crdt.sets import OrSet
 from quorate.consistency.crdt.values import alike
@@ -14,26 +16,24 @@ from quorate.core import codec
 from tests.consistency.store.conftest import World
 
 
-def test_what_was_added_is_there_in_whatever_words(world: World) -> None:
-    async def scenario() -> None:
-        store = world.hosts[0].store(world.name())
-        for kind in ("g_set", "two_phase_set", "or_set"):
-            some: Any = getattr(store, kind)(kind)
-            assert not await some.contains("tea")
-            for element in ("tea", 1, 2.0, Decimal(3), [4, "x"], None, {"b": 1, "a": 2}):
-                await some.add(element)
-            for present in ("tea", 1, 1.0, True, 2, 3, (4, "x"), [4, "x"], None, {"a": 2, "b": 1}):
-                assert await some.contains(present), (kind, present)
-            for absent in ("te", 0, False, 4, "", [4], float("nan"), object()):
-                assert not await some.contains(absent), (kind, absent)
-            if kind != "g_set":
-                await some.remove("tea")
-                assert not await some.contains("tea") and await some.contains(1)
-        tags = store.or_map("m").set("tags")
-        await tags.add("new")
-        assert await tags.contains("new") and not await tags.contains("old")
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_what_was_added_is_there_in_whatever_words(world: World) -> None:
+    store = world.hosts[0].store(world.name())
+    for kind in ("g_set", "two_phase_set", "or_set"):
+        some: Any = getattr(store, kind)(kind)
+        assert not await some.contains("tea")
+        for element in ("tea", 1, 2.0, Decimal(3), [4, "x"], None, {"b": 1, "a": 2}):
+            await some.add(element)
+        for present in ("tea", 1, 1.0, True, 2, 3, (4, "x"), [4, "x"], None, {"a": 2, "b": 1}):
+            assert await some.contains(present), (kind, present)
+        for absent in ("te", 0, False, 4, "", [4], float("nan"), object()):
+            assert not await some.contains(absent), (kind, absent)
+        if kind != "g_set":
+            await some.remove("tea")
+            assert not await some.contains("tea") and await some.contains(1)
+    tags = store.or_map("m").set("tags")
+    await tags.add("new")
+    assert await tags.contains("new") and not await tags.contains("old")
 
 
 def steps_to_ask(elements: int) -> int:

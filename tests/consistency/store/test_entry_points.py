@@ -186,14 +186,12 @@ NAMED: dict[str, Callable[[Host, Any], Any]] = {
 
 @pytest.mark.parametrize("door", NAMED)
 @pytest.mark.parametrize("name", ["\ud800", 5], ids=["surrogate", "int"])
-def test_what_cannot_name_anything_is_refused_by_reads_and_writes(
+@pytest.mark.runner(fixture="world")
+async def test_what_cannot_name_anything_is_refused_by_reads_and_writes(
     world: World, door: str, name: Any
 ) -> None:
-    async def scenario() -> None:
-        with pytest.raises(UsageError):
-            await NAMED[door](world.hosts[0], name)
-
-    world.run(scenario())
+    with pytest.raises(UsageError):
+        await NAMED[door](world.hosts[0], name)
 
 
 @given(st.lists(VALUES, max_size=2))

@@ -96,117 +96,107 @@ def forget_ring(host: Host) -> None:
         told()
 
 
-def test_an_owner_that_does_not_know_the_ring_yet_answers_once_it_does() -> None:
+async def test_an_owner_that_does_not_know_the_ring_yet_answers_once_it_does() -> None:
     """Without a ring it cannot know what it holds: a write there waits, and is not refused."""
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            a = hosts[0]
-            stores = {host.id: host.store("s", resolver="siblings") for host in hosts}
-            await asyncio.gather(*(store.keys() for store in stores.values()))
-            await settled(hosts, 5)
-            key = key_not_of(a, "s")
-            late = a.stores.request_handler.plane.nearest(owners(a, "s", key))[0]
-            plane = cluster.hosts[late].stores.request_handler.plane
-            ring, whole = plane.placement, plane.replica.whole
-            assert ring is not None
-            before = asked(cluster.hosts[late])
-            forget_ring(cluster.hosts[late])
-            writing = asyncio.create_task(stores["a"].put(key, 1))
-            await until(a, lambda: asked(cluster.hosts[late]) != before)
-            plane.ready = plane.replica.whole = whole
-            plane.on_ring(ring.ring)
-            assert (await writing).replicas == (late,)
-            forget_ring(cluster.hosts[late])
-            receipt = await stores["a"].put(key, 2, timeout=10)
-            assert receipt.replicas[0] in set(owners(a, "s", key)) - {late}, "the next one is asked"
-            plane.ready = plane.replica.whole = whole
-            plane.on_ring(ring.ring)
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        a = hosts[0]
+        stores = {host.id: host.store("s", resolver="siblings") for host in hosts}
+        await asyncio.gather(*(store.keys() for store in stores.values()))
+        await settled(hosts, 5)
+        key = key_not_of(a, "s")
+        late = a.stores.request_handler.plane.nearest(owners(a, "s", key))[0]
+        plane = cluster.hosts[late].stores.request_handler.plane
+        ring, whole = plane.placement, plane.replica.whole
+        assert ring is not None
+        before = asked(cluster.hosts[late])
+        forget_ring(cluster.hosts[late])
+        writing = asyncio.create_task(stores["a"].put(key, 1))
+        await until(a, lambda: asked(cluster.hosts[late]) != before)
+        plane.ready = plane.replica.whole = whole
+        plane.on_ring(ring.ring)
+        assert (await writing).replicas == (late,)
+        forget_ring(cluster.hosts[late])
+        receipt = await stores["a"].put(key, 2, timeout=10)
+        assert receipt.replicas[0] in set(owners(a, "s", key)) - {late}, "the next one is asked"
+        plane.ready = plane.replica.whole = whole
+        plane.on_ring(ring.ring)
 
 
-def test_a_value_that_is_fetched_waits_for_the_own_disk_no_longer_than_the_deadline() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            a = hosts[0]
-            store = a.store("s")
-            await store.put("warm", 1)
-            await settled(hosts, 5)
-            key = key_not_of(a, "s")
-            await store.put(key, 1, wait_for=3)
-            replica = a.stores.request_handler.plane.replica
-            absorb = replica.absorb
-            replica.absorb = lambda entries, done: None  # type: ignore[method-assign]
-            with pytest.raises(NotCommitted, match=r"host's disk \(the deadline passed"):
-                await store.update(key, lambda v: v + 1, timeout=0.3)
-            replica.absorb = absorb  # type: ignore[method-assign]
-            updated = await store.update(key, lambda v: v + 1)
-            assert updated.replicas == ("a",)
-            assert await store.get(key, session=a.session(updated.token)) == 2
-
-    run_scenario(scenario())
+async def test_a_value_that_is_fetched_waits_for_the_own_disk_no_longer_than_the_deadline() -> None:
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        a = hosts[0]
+        store = a.store("s")
+        await store.put("warm", 1)
+        await settled(hosts, 5)
+        key = key_not_of(a, "s")
+        await store.put(key, 1, wait_for=3)
+        replica = a.stores.request_handler.plane.replica
+        absorb = replica.absorb
+        replica.absorb = lambda entries, done: None  # type: ignore[method-assign]
+        with pytest.raises(NotCommitted, match=r"host's disk \(the deadline passed"):
+            await store.update(key, lambda v: v + 1, timeout=0.3)
+        replica.absorb = absorb  # type: ignore[method-assign]
+        updated = await store.update(key, lambda v: v + 1)
+        assert updated.replicas == ("a",)
+        assert await store.get(key, session=a.session(updated.token)) == 2
 
 
-def test_an_update_in_a_session_comes_after_all_of_it_also_by_an_owner_that_is_behind() -> None:
+async def test_an_update_in_a_session_comes_after_all_of_it_also_by_an_owner_that_is_behind() -> (
+    None
+):
     """A non-owner cannot know which updates to a key it lacks, so the owner that it asks must
     check.
     """
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            a = hosts[0]
-            store = a.store("s", resolver="siblings")
-            await store.put("warm", 1)
-            await settled(hosts, 5)
-            key = key_not_of(a, "s")
-            await store.put(key, 1, wait_for=3)
-            late, *others = [cluster.hosts[name] for name in owners(a, "s", key)]
-            cut(late, [host for host in hosts if host not in (a, late)])
-            await until(late, lambda: not any(late.mesh.is_up(host.id) for host in others))
-            async with a.session() as session:
-                ahead = others[0].store("s", resolver="siblings")
-                await ahead.update(key, lambda v: v + 1, session=session)
-                a.stores.request_handler.plane.nearest = lambda names, first="": sorted(  # type: ignore[method-assign]
-                    set(names), key=lambda name: name != late.id
-                )
-                await store.update(key, lambda v: v + 1, session=session, timeout=2)
-                assert await ahead.get(key, session=session) == 3
-            heal(late, hosts)
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        a = hosts[0]
+        store = a.store("s", resolver="siblings")
+        await store.put("warm", 1)
+        await settled(hosts, 5)
+        key = key_not_of(a, "s")
+        await store.put(key, 1, wait_for=3)
+        late, *others = [cluster.hosts[name] for name in owners(a, "s", key)]
+        cut(late, [host for host in hosts if host not in (a, late)])
+        await until(late, lambda: not any(late.mesh.is_up(host.id) for host in others))
+        async with a.session() as session:
+            ahead = others[0].store("s", resolver="siblings")
+            await ahead.update(key, lambda v: v + 1, session=session)
+            a.stores.request_handler.plane.nearest = lambda names, first="": sorted(  # type: ignore[method-assign]
+                set(names), key=lambda name: name != late.id
+            )
+            await store.update(key, lambda v: v + 1, session=session, timeout=2)
+            assert await ahead.get(key, session=session) == 3
+        heal(late, hosts)
 
 
-def test_no_owner_in_reach_and_the_update_is_kept_for_them() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            a = hosts[0]
-            stores = {host.id: host.store("s") for host in hosts}
-            await stores["a"].put("warm", 1)
-            await settled(hosts, 5)
-            key = key_not_of(a, "s")
-            await stores["b"].put(key, "before", wait_for=3)
-            away = [cluster.hosts[name] for name in owners(a, "s", key)]
-            cut(a, away)
-            await until(a, lambda: not any(a.mesh.is_up(host.id) for host in away))
-            with pytest.raises(StaleReplica, match="none of its owners"):
-                await stores["a"].get(key)
-            with pytest.raises(NotCommitted, match="from any of its owners"):
-                await stores["a"].update(key, lambda v: v)
-            receipt = await stores["a"].put(key, "hinted")
-            assert receipt.replicas == ("a",)
-            assert await stores["a"].get(key) == "hinted"
-            for host in away:
-                a.mesh.set_override(host.id, None)
-                host.mesh.set_override("a", None)
-            for host in away:
-                await until(host, lambda h=host: value_at(h, key) == b"fhinted")
-
-    run_scenario(scenario())
+async def test_no_owner_in_reach_and_the_update_is_kept_for_them() -> None:
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        a = hosts[0]
+        stores = {host.id: host.store("s") for host in hosts}
+        await stores["a"].put("warm", 1)
+        await settled(hosts, 5)
+        key = key_not_of(a, "s")
+        await stores["b"].put(key, "before", wait_for=3)
+        away = [cluster.hosts[name] for name in owners(a, "s", key)]
+        cut(a, away)
+        await until(a, lambda: not any(a.mesh.is_up(host.id) for host in away))
+        with pytest.raises(StaleReplica, match="none of its owners"):
+            await stores["a"].get(key)
+        with pytest.raises(NotCommitted, match="from any of its owners"):
+            await stores["a"].update(key, lambda v: v)
+        receipt = await stores["a"].put(key, "hinted")
+        assert receipt.replicas == ("a",)
+        assert await stores["a"].get(key) == "hinted"
+        for host in away:
+            a.mesh.set_override(host.id, None)
+            host.mesh.set_override("a", None)
+        for host in away:
+            await until(host, lambda h=host: value_at(h, key) == b"fhinted")
 
 
 def value_at(host: Host, key: str) -> bytes | None:
@@ -229,40 +219,37 @@ async def write_until_refused(host: Host, acknowledged: list[int]) -> None:
     raise AssertionError("a host that has left went on acknowledging")
 
 
-def test_a_host_that_leaves_hands_over_first_and_one_that_comes_takes_over() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            store = hosts[0].store("s", replicas=2)
-            await asyncio.gather(*(store.put(str(n), n, wait_for=2) for n in range(60)))
-            address = free_addresses(1)[0]
-            peers = {**cluster.peers, "d": address}
-            joining = cluster.make("d", peers=peers, join=True)
-            cluster.hosts["d"] = joining
-            await joining.start()
-            await hosts[0].members.add("d", address)
-            await settled([*hosts, joining], 4)
-            leaving = cluster.hosts["b"]
-            acknowledged: list[int] = []
-            busy = asyncio.create_task(write_until_refused(leaving, acknowledged))
-            await leaving.leave(timeout=15)
-            await busy
-            await cluster.stop_host(leaving)
-            rest = list(cluster.hosts.values())
-            await settled(rest, 3)
-            for host in rest:
-                mine = host.store("s")
-                found = await asyncio.gather(*(mine.get(str(n)) for n in range(60)))
-                assert found == list(range(60))
-                late = acknowledged[-200:]
-                assert await asyncio.gather(*(mine.get(f"late {n}") for n in late)) == late
-            assert acknowledged
-            for n in range(60):
-                for name in owners(joining, "s", str(n)):
-                    state = cluster.hosts[name].stores.replica.read("s", str(n))
-                    assert state is not None, f"{name} owns {n} and does not have it"
-
-    run_scenario(scenario())
+async def test_a_host_that_leaves_hands_over_first_and_one_that_comes_takes_over() -> None:
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        store = hosts[0].store("s", replicas=2)
+        await asyncio.gather(*(store.put(str(n), n, wait_for=2) for n in range(60)))
+        address = free_addresses(1)[0]
+        peers = {**cluster.peers, "d": address}
+        joining = cluster.make("d", peers=peers, join=True)
+        cluster.hosts["d"] = joining
+        await joining.start()
+        await hosts[0].members.add("d", address)
+        await settled([*hosts, joining], 4)
+        leaving = cluster.hosts["b"]
+        acknowledged: list[int] = []
+        busy = asyncio.create_task(write_until_refused(leaving, acknowledged))
+        await leaving.leave(timeout=15)
+        await busy
+        await cluster.stop_host(leaving)
+        rest = list(cluster.hosts.values())
+        await settled(rest, 3)
+        for host in rest:
+            mine = host.store("s")
+            found = await asyncio.gather(*(mine.get(str(n)) for n in range(60)))
+            assert found == list(range(60))
+            late = acknowledged[-200:]
+            assert await asyncio.gather(*(mine.get(f"late {n}") for n in late)) == late
+        assert acknowledged
+        for n in range(60):
+            for name in owners(joining, "s", str(n)):
+                state = cluster.hosts[name].stores.replica.read("s", str(n))
+                assert state is not None, f"{name} owns {n} and does not have it"
 
 
 async def write_and_write(host: Host) -> None:
@@ -273,17 +260,14 @@ async def write_and_write(host: Host) -> None:
             await store.put(f"hot {n % 50}", n)
 
 
-def test_a_host_leaves_while_all_write() -> None:
+async def test_a_host_leaves_while_all_write() -> None:
     """It need not catch up with what others go on writing."""
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            await settled(hosts, 3)
-            busy = [asyncio.create_task(write_and_write(host)) for host in hosts]
-            await until(hosts[1], lambda: hosts[1].stores.replica.read("s", "hot 49") is not None)
-            await hosts[1].leave(timeout=10)
-            for task in busy:
-                task.cancel()
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        await settled(hosts, 3)
+        busy = [asyncio.create_task(write_and_write(host)) for host in hosts]
+        await until(hosts[1], lambda: hosts[1].stores.replica.read("s", "hot 49") is not None)
+        await hosts[1].leave(timeout=10)
+        for task in busy:
+            task.cancel()

@@ -90,24 +90,21 @@ def test_a_type_that_follows_the_stamps_is_caught(monkeypatch):
         run_scenario(crdt_meets_strong_write(3, ["pn_counter"]))
 
 
-def test_a_host_that_does_not_own_a_crdt_refuses_strong_writes_to_it():
-    async def scenario():
-        async with running(5, replicas=2) as (cluster, stores):
-            key, store = key_owned(cluster, not_by="a"), stores["a"]
-            await store.pn_counter(key).increment(5, wait_for=2)
-            for call in (
-                store.put(key, 1, **STRONG),
-                store.delete(key, **STRONG),
-                store.cas(key, 1, version=0),
-                store.update(key, add_one, default=0, **STRONG),
-                store.update(key, add_one, default=0, start_from="newest", **STRONG),
-                store.promote(key),
-            ):
-                with pytest.raises(WrongType):
-                    await call
-            assert await store.pn_counter(key).value() == 5
-
-    run_scenario(scenario())
+async def test_a_host_that_does_not_own_a_crdt_refuses_strong_writes_to_it():
+    async with running(5, replicas=2) as (cluster, stores):
+        key, store = key_owned(cluster, not_by="a"), stores["a"]
+        await store.pn_counter(key).increment(5, wait_for=2)
+        for call in (
+            store.put(key, 1, **STRONG),
+            store.delete(key, **STRONG),
+            store.cas(key, 1, version=0),
+            store.update(key, add_one, default=0, **STRONG),
+            store.update(key, add_one, default=0, start_from="newest", **STRONG),
+            store.promote(key),
+        ):
+            with pytest.raises(WrongType):
+                await call
+        assert await store.pn_counter(key).value() == 5
 
 
 async def strong_update_over_eventual_value(size, replicas):
@@ -151,22 +148,19 @@ def test_a_value_hidden_in_silence_is_caught(monkeypatch):
         run_scenario(strong_update_over_eventual_value(1, 3))
 
 
-def test_a_value_that_arrives_hidden_is_reported_and_siblings_are_refused():
-    async def scenario():
-        async with running(3, resolver="siblings") as (cluster, stores):
-            a, b, _ = stores.values()
-            await isolate(cluster, "a")
-            await a.put("k", 10)
-            await a.put("both", 1)
-            await b.put("both", 2)
-            await b.update("k", add_one, default=0, start_from="newest", **STRONG)
-            await rejoin(cluster)
-            found = [(one.winner, one.losers) for one in await feed(b) if one.key == "k"]
-            assert found == [(1, [10])]
-            with pytest.raises(Siblings):
-                await b.update("both", add_one, start_from="newest", **STRONG)
-
-    run_scenario(scenario())
+async def test_a_value_that_arrives_hidden_is_reported_and_siblings_are_refused():
+    async with running(3, resolver="siblings") as (cluster, stores):
+        a, b, _ = stores.values()
+        await isolate(cluster, "a")
+        await a.put("k", 10)
+        await a.put("both", 1)
+        await b.put("both", 2)
+        await b.update("k", add_one, default=0, start_from="newest", **STRONG)
+        await rejoin(cluster)
+        found = [(one.winner, one.losers) for one in await feed(b) if one.key == "k"]
+        assert found == [(1, [10])]
+        with pytest.raises(Siblings):
+            await b.update("both", add_one, start_from="newest", **STRONG)
 
 
 class Tally(quorate.Agent):
@@ -178,39 +172,33 @@ class Tally(quorate.Agent):
         return await self.state.get(key)
 
 
-def test_agent_state_has_the_same_option_and_report():
-    async def scenario():
-        async with running(1) as (cluster, _):
-            host = cluster.hosts["a"]
-            tally = await host.agents.start(Tally, "tally")
-            for start_from, result in (("strong", 1), ("newest", 11)):
-                await tally.set(start_from)
-                assert await tally.add(start_from, start_from) == result
-                assert await tally.add(start_from, "strong") == result + 1
-            found = await feed(host.stores.request_handler.store("quorate.agents"))
-            assert [(one.winner, one.losers) for one in found] == [(1, [10])]
-
-    run_scenario(scenario())
+async def test_agent_state_has_the_same_option_and_report():
+    async with running(1) as (cluster, _):
+        host = cluster.hosts["a"]
+        tally = await host.agents.start(Tally, "tally")
+        for start_from, result in (("strong", 1), ("newest", 11)):
+            await tally.set(start_from)
+            assert await tally.add(start_from, start_from) == result
+            assert await tally.add(start_from, "strong") == result + 1
+        found = await feed(host.stores.request_handler.store("quorate.agents"))
+        assert [(one.winner, one.losers) for one in found] == [(1, [10])]
 
 
 @pytest.mark.parametrize("levels", [("strong", "eventual"), ("eventual", "strong")])
-def test_a_request_id_is_not_applied_again_at_another_level(levels):
-    async def scenario():
-        async with running(3) as (cluster, stores):
-            how = {"default": 0, "request_id": "r"}
-            await stores["a"].update("k", add_one, consistency=levels[0], **how)
+async def test_a_request_id_is_not_applied_again_at_another_level(levels):
+    async with running(3) as (cluster, stores):
+        how = {"default": 0, "request_id": "r"}
+        await stores["a"].update("k", add_one, consistency=levels[0], **how)
+        await pass_time(1)
+        with pytest.raises(UsageError, match="already used"):
+            await stores["b"].update("k", add_one, consistency=levels[1], **how)
+        assert await stores["b"].get("k") == 1
+        for second in "ab":
+            topic = cluster.hosts["a"].topic(second)
+            await topic.publish("s", 1, consistency=levels[0], request_id="m")
+            await pass_time(second == "b")
+            topic = cluster.hosts[second].topic(second)
+            receipt = await topic.publish("s", 1, consistency=levels[1], request_id="m")
+            assert receipt.achieved == "strong"
             await pass_time(1)
-            with pytest.raises(UsageError, match="already used"):
-                await stores["b"].update("k", add_one, consistency=levels[1], **how)
-            assert await stores["b"].get("k") == 1
-            for second in "ab":
-                topic = cluster.hosts["a"].topic(second)
-                await topic.publish("s", 1, consistency=levels[0], request_id="m")
-                await pass_time(second == "b")
-                topic = cluster.hosts[second].topic(second)
-                receipt = await topic.publish("s", 1, consistency=levels[1], request_id="m")
-                assert receipt.achieved == "strong"
-                await pass_time(1)
-                assert (await topic.info())["messages"] == 1
-
-    run_scenario(scenario())
+            assert (await topic.info())["messages"] == 1

@@ -39,38 +39,34 @@ def test_a_session_reads_its_writes_on_every_host(world: World) -> None:
     world.run(scenario())
 
 
-def test_what_a_session_writes_brings_along_what_it_wrote_strongly(world: World) -> None:
+@pytest.mark.runner(fixture="world")
+async def test_what_a_session_writes_brings_along_what_it_wrote_strongly(world: World) -> None:
     """A reader of a write must see everything that its writer saw, including strong values."""
 
-    async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
-        async with a.session() as writer, b.session() as reader, c.session() as counting:
-            strong = await a.store(name).put("first", 1, consistency="strong", session=writer)
-            await a.store(name).put("then", 2, session=writer)
-            await a.store(name).pn_counter("sum").increment(3, session=writer)
-            await everywhere(world.hosts, name, "then", 2)
-            await everywhere(world.hosts, name, "sum", 3)
-            assert await b.store(name).get("then", session=reader) == 2
-            assert reader.past.strong >= (strong.index or 0) > 0
-            assert 0 not in reader.past.vector
-            assert await c.store(name).pn_counter("sum").value(session=counting) == 3
-            assert counting.past.strong >= (strong.index or 0)
-
-    world.run(scenario())
+    a, b, c = world.hosts
+    name = world.name()
+    async with a.session() as writer, b.session() as reader, c.session() as counting:
+        strong = await a.store(name).put("first", 1, consistency="strong", session=writer)
+        await a.store(name).put("then", 2, session=writer)
+        await a.store(name).pn_counter("sum").increment(3, session=writer)
+        await everywhere(world.hosts, name, "then", 2)
+        await everywhere(world.hosts, name, "sum", 3)
+        assert await b.store(name).get("then", session=reader) == 2
+        assert reader.past.strong >= (strong.index or 0) > 0
+        assert 0 not in reader.past.vector
+        assert await c.store(name).pn_counter("sum").value(session=counting) == 3
+        assert counting.past.strong >= (strong.index or 0)
 
 
-def test_a_receipts_token_is_a_session_that_saw_it(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
-        name = world.name()
-        for n, level in enumerate(("eventual", "strong", "session")):
-            receipt = await a.store(name).put("k", n, consistency=level)  # type: ignore[arg-type]
-            assert await b.store(name).get("k", session=b.session(receipt.token)) == n
-        receipt = await a.store(name).pn_counter("likes").increment()
-        assert await b.store(name).pn_counter("likes").value(session=b.session(receipt.token)) == 1
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_a_receipts_token_is_a_session_that_saw_it(world: World) -> None:
+    a, b, _ = world.hosts
+    name = world.name()
+    for n, level in enumerate(("eventual", "strong", "session")):
+        receipt = await a.store(name).put("k", n, consistency=level)  # type: ignore[arg-type]
+        assert await b.store(name).get("k", session=b.session(receipt.token)) == n
+    receipt = await a.store(name).pn_counter("likes").increment()
+    assert await b.store(name).pn_counter("likes").value(session=b.session(receipt.token)) == 1
 
 
 def test_tokens_of_others_and_made_up_ones_are_refused(world: World) -> None:
@@ -137,30 +133,27 @@ def test_a_lagging_host_waits_forwards_or_refuses_and_never_goes_back() -> None:
     run_scenario(scenario())
 
 
-def test_what_another_host_showed_is_part_of_the_session() -> None:
+async def test_what_another_host_showed_is_part_of_the_session() -> None:
     """A strong value that an owner has applied and this host has not."""
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            a = hosts[0]
-            store = a.store("s")
-            await store.put("warm", 1)
-            for host in hosts:
-                await until(host, lambda h=host: h.stores.request_handler.plane.epoch)
-            keys = (str(n) for n in range(1000))
-            key = next(k for k in keys if "a" not in a.stores.replica.owners("s", k))
-            owner = cluster.hosts[a.stores.replica.owners("s", key)[0]]
-            receipt = await owner.store("s").put(key, 1, consistency="strong")
-            async with a.session() as s:
-                entry = await store.get_entry(key, session=s, level="local")
-                if entry.exists:
-                    assert s.past.strong >= (receipt.index or 0)
-            async with a.session(receipt.token) as s:
-                assert await store.get(key, session=s) == 1
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        a = hosts[0]
+        store = a.store("s")
+        await store.put("warm", 1)
+        for host in hosts:
+            await until(host, lambda h=host: h.stores.request_handler.plane.epoch)
+        keys = (str(n) for n in range(1000))
+        key = next(k for k in keys if "a" not in a.stores.replica.owners("s", k))
+        owner = cluster.hosts[a.stores.replica.owners("s", key)[0]]
+        receipt = await owner.store("s").put(key, 1, consistency="strong")
+        async with a.session() as s:
+            entry = await store.get_entry(key, session=s, level="local")
+            if entry.exists:
                 assert s.past.strong >= (receipt.index or 0)
-
-    run_scenario(scenario())
+        async with a.session(receipt.token) as s:
+            assert await store.get(key, session=s) == 1
+            assert s.past.strong >= (receipt.index or 0)
 
 
 def drop_pushes(host: Any) -> None:
@@ -172,44 +165,39 @@ def undrop_pushes(host: Any) -> None:
     del host.stores.on_message
 
 
-def test_a_set_shows_no_element_without_what_its_writer_had_seen() -> None:
+async def test_a_set_shows_no_element_without_what_its_writer_had_seen() -> None:
     """After a heal, a host heard first from the host that a session had moved to, and only later
     from the one it had left. A chaos run found this (sessions x halves, seed 7).
     """
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, c = cluster.hosts.values()
-            for host in (a, b, c):
-                await host.store("s").g_set("t").value()
-            hear = b.stores.on_message
-            late: list[Any] = []
-            b.stores.on_message = lambda peer, message: (
-                late.append((peer, message)) if peer == "c" else hear(peer, message)
-            )
-            async with c.session() as s:
-                await c.store("s").g_set("t").add("first", session=s)
-                token = s.token
-            async with a.session(token) as s:
-                await a.store("s").g_set("t").add("second", session=s, wait_for=2)
-            await until(b, lambda: b.stores.replica.read("s", "t"))
-            assert "second" in await b.store("s").g_set("t").value(), (
-                "a local read may lack the first"
-            )
-            async with b.session() as other:
-                found = await b.store("s").g_set("t").value(session=other, timeout=5)
-                assert sorted(found) == ["first", "second"]
-            cut(b, (a, c))
-            await until(b, lambda: not b.mesh.is_up("a") and not b.mesh.is_up("c"))
-            async with b.session() as other:
-                with pytest.raises(StaleReplica):
-                    await b.store("s").g_set("t").value(session=other, timeout=0.3)
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        for host in (a, b, c):
+            await host.store("s").g_set("t").value()
+        hear = b.stores.on_message
+        late: list[Any] = []
+        b.stores.on_message = lambda peer, message: (
+            late.append((peer, message)) if peer == "c" else hear(peer, message)
+        )
+        async with c.session() as s:
+            await c.store("s").g_set("t").add("first", session=s)
+            token = s.token
+        async with a.session(token) as s:
+            await a.store("s").g_set("t").add("second", session=s, wait_for=2)
+        await until(b, lambda: b.stores.replica.read("s", "t"))
+        assert "second" in await b.store("s").g_set("t").value(), "a local read may lack the first"
+        async with b.session() as other:
+            found = await b.store("s").g_set("t").value(session=other, timeout=5)
+            assert sorted(found) == ["first", "second"]
+        cut(b, (a, c))
+        await until(b, lambda: not b.mesh.is_up("a") and not b.mesh.is_up("c"))
+        async with b.session() as other:
+            with pytest.raises(StaleReplica):
+                await b.store("s").g_set("t").value(session=other, timeout=0.3)
 
 
 @pytest.mark.parametrize("injected", [False, True])
-def test_what_was_covered_once_says_nothing_of_what_was_seen_since(
+async def test_what_was_covered_once_says_nothing_of_what_was_seen_since(
     injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A session remembers that a host had everything it saw. With the injected bug, it never
@@ -222,29 +210,26 @@ def test_what_was_covered_once_says_nothing_of_what_was_seen_since(
 
         monkeypatch.setattr(Session, "is_known_covered", as_once)
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, c = cluster.hosts.values()
-            stores = {host.id: host.store("s") for host in (a, b, c)}
-            await stores["a"].put("k", "old", wait_for=3)
-            await stores["c"].get("k")
-            async with c.session() as s:
-                assert await stores["c"].get("k", session=s) == "old"
-                assert await stores["c"].get("k", session=s, level="session") == "old"
-                drop_pushes(c)
-                cut(c, (a, b))
-                await until(c, lambda: not c.mesh.is_up("a") and not c.mesh.is_up("b"))
-                await stores["a"].put("k", "new", session=s)
-                reads = stores["c"]._parts.reads  # pyright: ignore[reportPrivateUsage]
-                shown = reads.at_once("k", {"session": s})
-                if injected:
-                    assert shown is not None and shown.value == encode_value("old"), "back in time"
-                    return
-                assert shown is None
-                with pytest.raises(StaleReplica, match="nothing older was served"):
-                    await stores["c"].get("k", session=s, timeout=0.3)
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        stores = {host.id: host.store("s") for host in (a, b, c)}
+        await stores["a"].put("k", "old", wait_for=3)
+        await stores["c"].get("k")
+        async with c.session() as s:
+            assert await stores["c"].get("k", session=s) == "old"
+            assert await stores["c"].get("k", session=s, level="session") == "old"
+            drop_pushes(c)
+            cut(c, (a, b))
+            await until(c, lambda: not c.mesh.is_up("a") and not c.mesh.is_up("b"))
+            await stores["a"].put("k", "new", session=s)
+            reads = stores["c"]._parts.reads  # pyright: ignore[reportPrivateUsage]
+            shown = reads.at_once("k", {"session": s})
+            if injected:
+                assert shown is not None and shown.value == encode_value("old"), "back in time"
+                return
+            assert shown is None
+            with pytest.raises(StaleReplica, match="nothing older was served"):
+                await stores["c"].get("k", session=s, timeout=0.3)
 
 
 def test_a_session_outlives_its_host() -> None:

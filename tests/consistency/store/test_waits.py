@@ -60,99 +60,98 @@ def scenario(tell: Callable[[Time, Deadlines, Any], Coroutine[Any, Any, None]]) 
     asyncio.run(told())
 
 
-def test_updates_are_acknowledged_in_their_order() -> None:
-    async def tell(time: Time, deadlines: Deadlines, future: Any) -> None:
-        queue = DurableQueue(future, time, deadlines)
-        waiting = [queue.wait(seq, time.now + 5) for seq in (3, 4, 9)]
-        queue.on_durable(2)
-        assert [one.done() for one in waiting] == [False, False, False]
-        queue.on_durable(4)
-        assert [one.done() for one in waiting] == [True, True, False]
-        queue.on_durable(9)
-        assert all(one.done() and one.exception() is None for one in waiting)
-        time.pass_(1)
-        assert time.idle, "no timer while nobody waits"
-        assert queue.statistics() == {"waiting": 0, "late_total": 0}
-
-    scenario(tell)
+pytestmark = pytest.mark.runner(run=scenario)
 
 
-def test_who_waits_too_long_is_told_that_it_is_unknown() -> None:
-    async def tell(time: Time, deadlines: Deadlines, future: Any) -> None:
-        queue = DurableQueue(future, time, deadlines)
-        late, patient = queue.wait(1, time.now + 1), queue.wait(2, time.now + 5)
-        time.pass_(0.9)
-        assert not late.done()
-        time.pass_(0.2)
-        with pytest.raises(OutcomeUnknown, match="may become durable"):
-            late.result()
-        assert not patient.done()
-        queue.on_durable(2)
-        assert patient.result() is None
-        cancelled = queue.wait(3, time.now + 1)
-        cancelled.cancel()
-        queue.on_durable(3)
-        stopping = queue.wait(4, time.now + 1)
-        queue.end(Stopped("the host is stopping"))
-        for one in (stopping, queue.wait(5, time.now + 1)):
-            with pytest.raises(OutcomeUnknown):
-                one.result()
-
-    scenario(tell)
+async def test_updates_are_acknowledged_in_their_order(
+    time: Time, deadlines: Deadlines, future: Any, /
+) -> None:
+    queue = DurableQueue(future, time, deadlines)
+    waiting = [queue.wait(seq, time.now + 5) for seq in (3, 4, 9)]
+    queue.on_durable(2)
+    assert [one.done() for one in waiting] == [False, False, False]
+    queue.on_durable(4)
+    assert [one.done() for one in waiting] == [True, True, False]
+    queue.on_durable(9)
+    assert all(one.done() and one.exception() is None for one in waiting)
+    time.pass_(1)
+    assert time.idle, "no timer while nobody waits"
+    assert queue.statistics() == {"waiting": 0, "late_total": 0}
 
 
-def test_other_hosts_disks_are_counted() -> None:
-    async def tell(time: Time, deadlines: Deadlines, future: Any) -> None:
-        queue = HeldQueue(future, time, deadlines)
-        holders = {1: 1, 2: 1, 3: 1}
-
-        def waits(seq: int, hosts: int, seconds: float = 5) -> asyncio.Future[bool]:
-            return queue.wait(seq, lambda: holders[seq] >= hosts, time.now + seconds)
-
-        two, three, later = waits(1, 2), waits(2, 3), waits(3, 2)
-        holders.update({1: 2, 2: 2})
-        queue.on_held(2)
-        assert (two.done(), three.done(), later.done()) == (True, False, False)
-        holders.update({2: 3, 3: 2})
-        queue.on_held(2)
-        assert (three.done(), later.done()) == (True, False), "3 was not among what was told"
-        queue.on_held(3)
-        assert later.result() is True
-        hopeless, ended = waits(1, 9, 1), waits(2, 9)
-        time.pass_(1.1)
-        assert hopeless.result() is False
-        queue.end()
-        assert ended.result() is False
-
-    scenario(tell)
+async def test_who_waits_too_long_is_told_that_it_is_unknown(
+    time: Time, deadlines: Deadlines, future: Any, /
+) -> None:
+    queue = DurableQueue(future, time, deadlines)
+    late, patient = queue.wait(1, time.now + 1), queue.wait(2, time.now + 5)
+    time.pass_(0.9)
+    assert not late.done()
+    time.pass_(0.2)
+    with pytest.raises(OutcomeUnknown, match="may become durable"):
+        late.result()
+    assert not patient.done()
+    queue.on_durable(2)
+    assert patient.result() is None
+    cancelled = queue.wait(3, time.now + 1)
+    cancelled.cancel()
+    queue.on_durable(3)
+    stopping = queue.wait(4, time.now + 1)
+    queue.end(Stopped("the host is stopping"))
+    for one in (stopping, queue.wait(5, time.now + 1)):
+        with pytest.raises(OutcomeUnknown):
+            one.result()
 
 
-def test_news_wake_everybody_once_and_deadlines_those_who_wait_too_long() -> None:
-    async def tell(time: Time, deadlines: Deadlines, future: Any) -> None:
-        news = Notifier(future, time, deadlines)
-        seen: list[int] = []
-        waiting = [
-            asyncio.ensure_future(news.until(lambda: len(seen) > 1, time.now + 1)),
-            asyncio.ensure_future(news.until(lambda: len(seen) > 5, time.now + 1)),
-            asyncio.ensure_future(news.wait(NEVER)),
-        ]
-        for n in range(2):
-            await settle()
-            seen.append(n)
-            news.notify()
+async def test_other_hosts_disks_are_counted(
+    time: Time, deadlines: Deadlines, future: Any, /
+) -> None:
+    queue = HeldQueue(future, time, deadlines)
+    holders = {1: 1, 2: 1, 3: 1}
+
+    def waits(seq: int, hosts: int, seconds: float = 5) -> asyncio.Future[bool]:
+        return queue.wait(seq, lambda: holders[seq] >= hosts, time.now + seconds)
+
+    two, three, later = waits(1, 2), waits(2, 3), waits(3, 2)
+    holders.update({1: 2, 2: 2})
+    queue.on_held(2)
+    assert (two.done(), three.done(), later.done()) == (True, False, False)
+    holders.update({2: 3, 3: 2})
+    queue.on_held(2)
+    assert (three.done(), later.done()) == (True, False), "3 was not among what was told"
+    queue.on_held(3)
+    assert later.result() is True
+    hopeless, ended = waits(1, 9, 1), waits(2, 9)
+    time.pass_(1.1)
+    assert hopeless.result() is False
+    queue.end()
+    assert ended.result() is False
+
+
+async def test_news_wake_everybody_once_and_deadlines_those_who_wait_too_long(
+    time: Time, deadlines: Deadlines, future: Any, /
+) -> None:
+    news = Notifier(future, time, deadlines)
+    seen: list[int] = []
+    waiting = [
+        asyncio.ensure_future(news.until(lambda: len(seen) > 1, time.now + 1)),
+        asyncio.ensure_future(news.until(lambda: len(seen) > 5, time.now + 1)),
+        asyncio.ensure_future(news.wait(NEVER)),
+    ]
+    for n in range(2):
         await settle()
-        assert [one.done() for one in waiting] == [True, False, True]
-        time.pass_(1.1)
-        await settle()
-        assert [await one for one in waiting] == [True, False, True]
-        forever = asyncio.ensure_future(news.wait(NEVER))
-        await settle()
-        news.stop()
-        assert await forever is False
-        assert await news.wait(NEVER) is False
-        assert news.statistics() == {"waiting": 0}
-
-    scenario(tell)
+        seen.append(n)
+        news.notify()
+    await settle()
+    assert [one.done() for one in waiting] == [True, False, True]
+    time.pass_(1.1)
+    await settle()
+    assert [await one for one in waiting] == [True, False, True]
+    forever = asyncio.ensure_future(news.wait(NEVER))
+    await settle()
+    news.stop()
+    assert await forever is False
+    assert await news.wait(NEVER) is False
+    assert news.statistics() == {"waiting": 0}
 
 
 async def settle() -> None:

@@ -13,6 +13,8 @@ from quorate.core.group.locks import Lock
 from tests.core.group.mini import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
+pytestmark = pytest.mark.runner(run=run_virtual)
+
 
 async def lose_the_answer(mini: MiniGroup, host: MiniHost) -> None:
     """The next command of the host is applied by all others."""
@@ -23,36 +25,33 @@ async def lose_the_answer(mini: MiniGroup, host: MiniHost) -> None:
 
 
 @pytest.mark.parametrize("injected", [False, True])
-def test_a_lock_whose_answer_was_lost_is_no_hindrance(
+async def test_a_lock_whose_answer_was_lost_is_no_hindrance(
     injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Injected bug: a retry does not check the outcome of the first attempt."""
     if injected:
         monkeypatch.setattr(Claims, "wait_left", never)
 
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            await b.leases.session()
-            first = asyncio.ensure_future(enter(b))
-            await lose_the_answer(mini, b)
-            with pytest.raises(Unavailable):
-                await first
-            held = a.machine.lock("l")
-            assert held is not None, "it was granted, and nobody knows"
-            await mini.pass_time(
-                background_release.TRY_S + background_release.PAUSE_S / 2
-            )  # between two attempts to undo it
-            mini.heal("b")
-            if injected:
-                with pytest.raises(Refused, match="another"):
-                    await enter(b)
-                return
-            assert await enter(b) > held.token
-            await mini.pass_time(1)
-            assert a.machine.lock("l") is None
-
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        await b.leases.session()
+        first = asyncio.ensure_future(enter(b))
+        await lose_the_answer(mini, b)
+        with pytest.raises(Unavailable):
+            await first
+        held = a.machine.lock("l")
+        assert held is not None, "it was granted, and nobody knows"
+        await mini.pass_time(
+            background_release.TRY_S + background_release.PAUSE_S / 2
+        )  # between two attempts to undo it
+        mini.heal("b")
+        if injected:
+            with pytest.raises(Refused, match="another"):
+                await enter(b)
+            return
+        assert await enter(b) > held.token
+        await mini.pass_time(1)
+        assert a.machine.lock("l") is None
 
 
 async def enter(host: MiniHost) -> int:
@@ -88,45 +87,39 @@ def test_who_comes_again_stands_in_line_once() -> None:
     run_virtual(scenario())
 
 
-def test_a_lease_is_granted_once_for_a_request() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            first = asyncio.ensure_future(b.leases.grant(30, request_id="r-1", timeout=1))
-            await lose_the_answer(mini, b)  # of the first command, which begins to keep ids
-            mini.heal("b")
-            await lose_the_answer(mini, b)
-            with pytest.raises(OutcomeUnknown) as unknown:
-                await first
-            assert unknown.value.request_id == "r-1"
-            mini.heal("b")
-            lease = await b.leases.grant(30, request_id="r-1", retry=3)
-            assert await b.leases.grant(30, request_id="r-1") is lease
-            other = await a.leases.grant(30, request_id="r-1")
-            assert other.id == lease.id and len(a.machine.leases()) == 1
-            await mini.pass_time(60)
-            assert not lease.lost and not other.lost
-            await lease.revoke(retry=2)
-            await other.revoke(request_id="r-2")
-            with pytest.raises(LeaseExpired, match="has ended"):
-                await a.leases.grant(30, request_id="r-1")
-            with pytest.raises(UsageError):
-                await a.leases.grant(30, request_id="")
-            assert (await a.leases.grant(30, retry=2)).id != lease.id
-
-    run_virtual(scenario())
+async def test_a_lease_is_granted_once_for_a_request() -> None:
+    async with MiniGroup() as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        first = asyncio.ensure_future(b.leases.grant(30, request_id="r-1", timeout=1))
+        await lose_the_answer(mini, b)  # of the first command, which begins to keep ids
+        mini.heal("b")
+        await lose_the_answer(mini, b)
+        with pytest.raises(OutcomeUnknown) as unknown:
+            await first
+        assert unknown.value.request_id == "r-1"
+        mini.heal("b")
+        lease = await b.leases.grant(30, request_id="r-1", retry=3)
+        assert await b.leases.grant(30, request_id="r-1") is lease
+        other = await a.leases.grant(30, request_id="r-1")
+        assert other.id == lease.id and len(a.machine.leases()) == 1
+        await mini.pass_time(60)
+        assert not lease.lost and not other.lost
+        await lease.revoke(retry=2)
+        await other.revoke(request_id="r-2")
+        with pytest.raises(LeaseExpired, match="has ended"):
+            await a.leases.grant(30, request_id="r-1")
+        with pytest.raises(UsageError):
+            await a.leases.grant(30, request_id="")
+        assert (await a.leases.grant(30, retry=2)).id != lease.id
 
 
-def test_a_cancelled_grant_leaves_a_lease_only_to_who_can_ask_for_it() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a = mini.hosts["a"]
-            await a.kv.put("k", 1, request_id="begin")
-            for request_id, left in ((None, 0), ("r-1", 1)):
-                granting = asyncio.ensure_future(a.leases.grant(30, request_id=request_id, retry=2))
-                await mini.pass_time(1.5 * HOP_S)
-                granting.cancel()
-                await mini.pass_time(1)
-                assert len(a.machine.leases()) == left
-
-    run_virtual(scenario())
+async def test_a_cancelled_grant_leaves_a_lease_only_to_who_can_ask_for_it() -> None:
+    async with MiniGroup() as mini:
+        a = mini.hosts["a"]
+        await a.kv.put("k", 1, request_id="begin")
+        for request_id, left in ((None, 0), ("r-1", 1)):
+            granting = asyncio.ensure_future(a.leases.grant(30, request_id=request_id, retry=2))
+            await mini.pass_time(1.5 * HOP_S)
+            granting.cancel()
+            await mini.pass_time(1)
+            assert len(a.machine.leases()) == left

@@ -12,6 +12,8 @@ from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.lease_validity import LeaseHold, margin_s
 from tests.core.group.virtual import run_virtual
 
+pytestmark = pytest.mark.runner(run=run_virtual)
+
 
 class Held:
     """The smallest user of a scope."""
@@ -33,65 +35,53 @@ def lost() -> LockLost:
     return LockLost("gone")
 
 
-def test_a_waiting_body_is_cancelled_and_the_block_raises_lock_lost() -> None:
-    async def scenario() -> None:
-        with pytest.raises(LockLost):
-            async with Held() as scope:
-                asyncio.get_running_loop().call_soon(scope.trip, lost)
+async def test_a_waiting_body_is_cancelled_and_the_block_raises_lock_lost() -> None:
+    with pytest.raises(LockLost):
+        async with Held() as scope:
+            asyncio.get_running_loop().call_soon(scope.trip, lost)
+            await asyncio.Event().wait()
+    task = asyncio.current_task()
+    assert task is not None and task.cancelling() == 0
+    await asyncio.sleep(0)
+
+
+async def test_a_cancellation_from_outside_stays_one() -> None:
+    async def body(trip: bool) -> None:
+        async with Held() as scope:
+            entered.set()
+            try:
                 await asyncio.Event().wait()
-        task = asyncio.current_task()
-        assert task is not None and task.cancelling() == 0
-        await asyncio.sleep(0)
+            finally:
+                if trip:
+                    scope.trip(lost)
 
-    run_virtual(scenario())
-
-
-def test_a_cancellation_from_outside_stays_one() -> None:
-    async def scenario() -> None:
-        async def body(trip: bool) -> None:
-            async with Held() as scope:
-                entered.set()
-                try:
-                    await asyncio.Event().wait()
-                finally:
-                    if trip:
-                        scope.trip(lost)
-
-        for trip in (False, True):
-            entered = asyncio.Event()
-            task = asyncio.ensure_future(body(trip))
-            await entered.wait()
-            task.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await task
-
-    run_virtual(scenario())
+    for trip in (False, True):
+        entered = asyncio.Event()
+        task = asyncio.ensure_future(body(trip))
+        await entered.wait()
+        task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
 
 
-def test_a_body_that_ends_just_before_still_learns_of_the_loss() -> None:
-    async def scenario() -> None:
-        with pytest.raises(LockLost):
-            async with Held() as scope:
-                scope.trip(lost)
-        await asyncio.sleep(0)
-        with pytest.raises(KeyError):
-            async with Held() as scope:
-                scope.trip(lost)
-                raise KeyError("the body's own error wins")
-        await asyncio.sleep(0)
-
-    run_virtual(scenario())
+async def test_a_body_that_ends_just_before_still_learns_of_the_loss() -> None:
+    with pytest.raises(LockLost):
+        async with Held() as scope:
+            scope.trip(lost)
+    await asyncio.sleep(0)
+    with pytest.raises(KeyError):
+        async with Held() as scope:
+            scope.trip(lost)
+            raise KeyError("the body's own error wins")
+    await asyncio.sleep(0)
 
 
-def test_a_body_that_swallows_the_cancellation_cannot_leave_as_if_nothing_happened() -> None:
-    async def scenario() -> None:
-        with pytest.raises(LockLost):
-            async with Held() as scope:
-                scope.trip(lost)
-                with contextlib.suppress(asyncio.CancelledError):
-                    await asyncio.Event().wait()
-
-    run_virtual(scenario())
+async def test_a_body_that_swallows_the_cancellation_cannot_leave_as_if_nothing_happened() -> None:
+    with pytest.raises(LockLost):
+        async with Held() as scope:
+            scope.trip(lost)
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
 
 
 def test_a_holder_stops_believing_before_the_group_may_let_others_in() -> None:

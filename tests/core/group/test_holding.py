@@ -13,115 +13,105 @@ from quorate.core.machine.lease_clock import LeaseClock
 from tests.core.group.mini import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
-
-def test_a_cut_off_holder_stops_before_the_next_one_starts() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b, c = mini.hosts["b"], mini.hosts["c"]
-            stopped_at = 0.0
-
-            async def hold() -> int:
-                nonlocal stopped_at
-                token = 0
-                try:
-                    async with b.lock("l", ttl=3) as lock:
-                        token = lock.token
-                        await asyncio.Event().wait()
-                except LockLost:
-                    stopped_at = mini.loop.time()
-                return token
-
-            holder = asyncio.ensure_future(hold())
-            await mini.pass_time(10)
-            assert not holder.done(), "kept alive far beyond its time to live"
-            mini.cut("b")
-            cut_at = mini.loop.time()
-            async with c.lock("l", ttl=3) as next_one:
-                granted_at = mini.loop.time()
-                assert holder.done(), "the first holder stopped before"
-                assert next_one.token > holder.result()
-            assert stopped_at < granted_at
-            assert granted_at - cut_at < 4.5, "the lease ran out, not more"
-            mini.heal("b")
-            await mini.pass_time(0.1)
-
-    run_virtual(scenario())
+pytestmark = pytest.mark.runner(run=run_virtual)
 
 
-def test_a_holder_that_counted_from_the_answer_would_be_too_late(
+async def test_a_cut_off_holder_stops_before_the_next_one_starts() -> None:
+    async with MiniGroup() as mini:
+        b, c = mini.hosts["b"], mini.hosts["c"]
+        stopped_at = 0.0
+
+        async def hold() -> int:
+            nonlocal stopped_at
+            token = 0
+            try:
+                async with b.lock("l", ttl=3) as lock:
+                    token = lock.token
+                    await asyncio.Event().wait()
+            except LockLost:
+                stopped_at = mini.loop.time()
+            return token
+
+        holder = asyncio.ensure_future(hold())
+        await mini.pass_time(10)
+        assert not holder.done(), "kept alive far beyond its time to live"
+        mini.cut("b")
+        cut_at = mini.loop.time()
+        async with c.lock("l", ttl=3) as next_one:
+            granted_at = mini.loop.time()
+            assert holder.done(), "the first holder stopped before"
+            assert next_one.token > holder.result()
+        assert stopped_at < granted_at
+        assert granted_at - cut_at < 4.5, "the lease ran out, not more"
+        mini.heal("b")
+        await mini.pass_time(0.1)
+
+
+async def test_a_holder_that_counted_from_the_answer_would_be_too_late(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Injected bug for the test above: there is no margin, and a keepalive never expires."""
     monkeypatch.setattr(lease_validity, "margin_s", lambda ttl_s: -ttl_s)
 
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            entered = asyncio.Event()
+    async with MiniGroup() as mini:
+        entered = asyncio.Event()
 
-            async def hold() -> None:
-                async with mini.hosts["b"].lock("l", ttl=3):
-                    entered.set()
-                    await asyncio.Event().wait()
+        async def hold() -> None:
+            async with mini.hosts["b"].lock("l", ttl=3):
+                entered.set()
+                await asyncio.Event().wait()
 
-            holder = asyncio.ensure_future(hold())
-            await entered.wait()
-            mini.cut("b")
-            async with mini.hosts["c"].lock("l", ttl=3):
-                assert not holder.done(), "two holders: the fault shows"
-            holder.cancel()
-            await asyncio.gather(holder, return_exceptions=True)
-            mini.heal("b")
-
-    run_virtual(scenario())
+        holder = asyncio.ensure_future(hold())
+        await entered.wait()
+        mini.cut("b")
+        async with mini.hosts["c"].lock("l", ttl=3):
+            assert not holder.done(), "two holders: the fault shows"
+        holder.cancel()
+        await asyncio.gather(holder, return_exceptions=True)
+        mini.heal("b")
 
 
 @pytest.mark.parametrize("injected", [False, True])
-def test_a_holder_whose_machine_slept_knows_before_it_does_anything(injected: bool) -> None:
+async def test_a_holder_whose_machine_slept_knows_before_it_does_anything(injected: bool) -> None:
     """Injected bug: the clock stops while the machine is suspended."""
 
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b = mini.hosts["b"]
-            held: list[Lock] = []
+    async with MiniGroup() as mini:
+        b = mini.hosts["b"]
+        held: list[Lock] = []
 
-            async def hold() -> None:
-                async with b.lock("l", ttl=3) as lock:
-                    held.append(lock)
-                    await asyncio.Event().wait()
+        async def hold() -> None:
+            async with b.lock("l", ttl=3) as lock:
+                held.append(lock)
+                await asyncio.Event().wait()
 
-            holder = asyncio.ensure_future(hold())
-            await mini.pass_time(1)
-            b.clock.slept_s = 0 if injected else 12
-            assert held[0].lost != injected, "by the clock, without a timer"
-            woke_at = mini.loop.time()
-            b.leases.on_woke()
-            await asyncio.wait([holder], timeout=0.01)
-            assert holder.done() != injected, "the body does not go on until a timer ends"
-            assert mini.loop.time() < woke_at + 0.02
-            holder.cancel()
-            (ended,) = await asyncio.gather(holder, return_exceptions=True)
-            assert isinstance(ended, LockLost) != injected
-
-    run_virtual(scenario())
+        holder = asyncio.ensure_future(hold())
+        await mini.pass_time(1)
+        b.clock.slept_s = 0 if injected else 12
+        assert held[0].lost != injected, "by the clock, without a timer"
+        woke_at = mini.loop.time()
+        b.leases.on_woke()
+        await asyncio.wait([holder], timeout=0.01)
+        assert holder.done() != injected, "the body does not go on until a timer ends"
+        assert mini.loop.time() < woke_at + 0.02
+        holder.cancel()
+        (ended,) = await asyncio.gather(holder, return_exceptions=True)
+        assert isinstance(ended, LockLost) != injected
 
 
-def test_a_lease_survives_a_change_of_the_leader() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b = mini.hosts["b"]
-            lease = await b.leases.grant(2)
-            for name in "bca":
-                await mini.pass_time(1.5)
-                mini.lead(None)
-                await mini.pass_time(0.3)
-                mini.lead(name)
-            await mini.pass_time(3)
-            assert not lease.lost
-            assert b.machine.lease(lease.id) is not None
-            assert mini.hosts["a"].keeper.remaining_s(lease.id) is not None
-            assert mini.hosts["b"].keeper.remaining_s(lease.id) is None, "only the leader counts"
-
-    run_virtual(scenario())
+async def test_a_lease_survives_a_change_of_the_leader() -> None:
+    async with MiniGroup() as mini:
+        b = mini.hosts["b"]
+        lease = await b.leases.grant(2)
+        for name in "bca":
+            await mini.pass_time(1.5)
+            mini.lead(None)
+            await mini.pass_time(0.3)
+            mini.lead(name)
+        await mini.pass_time(3)
+        assert not lease.lost
+        assert b.machine.lease(lease.id) is not None
+        assert mini.hosts["a"].keeper.remaining_s(lease.id) is not None
+        assert mini.hosts["b"].keeper.remaining_s(lease.id) is None, "only the leader counts"
 
 
 @pytest.mark.parametrize("injected", [False, True])
@@ -157,26 +147,23 @@ def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
     run_virtual(scenario())
 
 
-def test_an_expired_lease_takes_names_and_keys_with_it_and_tells_the_holder() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b, c = mini.hosts["b"], mini.hosts["c"]
-            name = await b.registry.register("n", "b")
-            lost: list[str] = []
-            session = await b.leases.session()
-            session.when_lost(lost.append)
-            await b.kv.put("k", 1, lease=session.id)
-            assert name.lease == session.id
-            mini.cut("b")
-            await mini.pass_time(8)
-            assert lost and "could not be renewed" in lost[0]
-            assert await c.registry.whereis("n") is None
-            assert await c.kv.get("k") is None
-            mini.heal("b")
-            again = await b.registry.register("n", "b2")
-            assert again.epoch > name.epoch and again.lease != session.id
-
-    run_virtual(scenario())
+async def test_an_expired_lease_takes_names_and_keys_with_it_and_tells_the_holder() -> None:
+    async with MiniGroup() as mini:
+        b, c = mini.hosts["b"], mini.hosts["c"]
+        name = await b.registry.register("n", "b")
+        lost: list[str] = []
+        session = await b.leases.session()
+        session.when_lost(lost.append)
+        await b.kv.put("k", 1, lease=session.id)
+        assert name.lease == session.id
+        mini.cut("b")
+        await mini.pass_time(8)
+        assert lost and "could not be renewed" in lost[0]
+        assert await c.registry.whereis("n") is None
+        assert await c.kv.get("k") is None
+        mini.heal("b")
+        again = await b.registry.register("n", "b2")
+        assert again.epoch > name.epoch and again.lease != session.id
 
 
 def test_a_waiter_whose_lease_ends_leaves_the_line() -> None:
@@ -213,37 +200,31 @@ def test_a_waiter_whose_lease_ends_leaves_the_line() -> None:
     run_virtual(scenario())
 
 
-def test_one_keepalive_serves_all_leases_that_are_due() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b = mini.hosts["b"]
-            await asyncio.gather(*(b.leases.grant(6) for _ in range(50)))
-            await mini.pass_time(60)
-            assert b.leases.statistics()["held"] == 50
-            assert b.leases.statistics()["keepalives_total"] <= 40, "30 periods, one message each"  # type: ignore[operator]
-
-    run_virtual(scenario())
+async def test_one_keepalive_serves_all_leases_that_are_due() -> None:
+    async with MiniGroup() as mini:
+        b = mini.hosts["b"]
+        await asyncio.gather(*(b.leases.grant(6) for _ in range(50)))
+        await mini.pass_time(60)
+        assert b.leases.statistics()["held"] == 50
+        assert b.leases.statistics()["keepalives_total"] <= 40, "30 periods, one message each"  # type: ignore[operator]
 
 
-def test_a_watch_continues_across_leaders_and_says_when_history_is_gone() -> None:
-    async def scenario() -> None:
-        async with MiniGroup(events_keep_revisions=2000) as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            watch = b.kv.watch("k/")
-            lazy = b.kv.watch("k/")
-            for n in range(4000):
-                if n % 1000 == 500:
-                    mini.lead("abc"[n // 1000 % 3])
-                await a.kv.put(f"k/{n}", n)
-                if n % 100 == 99:
-                    seen = [(await anext(watch)).value for _ in range(100)]
-                    assert seen == list(range(n - 99, n + 1))
-            with pytest.raises(Compacted) as caught:
-                await anext(lazy)
-            resumed = b.kv.watch("k/", from_revision=caught.value.oldest_revision)
-            assert (await anext(resumed)).revision == caught.value.oldest_revision
-
-    run_virtual(scenario())
+async def test_a_watch_continues_across_leaders_and_says_when_history_is_gone() -> None:
+    async with MiniGroup(events_keep_revisions=2000) as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        watch = b.kv.watch("k/")
+        lazy = b.kv.watch("k/")
+        for n in range(4000):
+            if n % 1000 == 500:
+                mini.lead("abc"[n // 1000 % 3])
+            await a.kv.put(f"k/{n}", n)
+            if n % 100 == 99:
+                seen = [(await anext(watch)).value for _ in range(100)]
+                assert seen == list(range(n - 99, n + 1))
+        with pytest.raises(Compacted) as caught:
+            await anext(lazy)
+        resumed = b.kv.watch("k/", from_revision=caught.value.oldest_revision)
+        assert (await anext(resumed)).revision == caught.value.oldest_revision
 
 
 def test_an_observer_follows_the_latest_leader() -> None:
@@ -274,24 +255,21 @@ def test_an_observer_follows_the_latest_leader() -> None:
     run_virtual(scenario())
 
 
-def test_a_replica_that_differs_is_found_even_while_it_lags() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b, c = mini.hosts.values()
-            for host in (a, b, c):
-                host.digests.start()
-            await a.kv.put("k", 1)
-            await mini.pass_time(2)
-            assert not (a.out or b.out or c.out)
-            mini.cut("c")
-            for n in range(5):
-                await a.kv.put("k", n)
-            c.machine._digest.value = b"\xee" * 16
-            await mini.pass_time(2)
-            mini.heal("c")
-            await a.kv.put("k", 9)
-            await mini.pass_time(3)
-            assert len(c.out) == 1 and "differs" in str(c.out[0])
-            assert not (a.out or b.out)
-
-    run_virtual(scenario())
+async def test_a_replica_that_differs_is_found_even_while_it_lags() -> None:
+    async with MiniGroup() as mini:
+        a, b, c = mini.hosts.values()
+        for host in (a, b, c):
+            host.digests.start()
+        await a.kv.put("k", 1)
+        await mini.pass_time(2)
+        assert not (a.out or b.out or c.out)
+        mini.cut("c")
+        for n in range(5):
+            await a.kv.put("k", n)
+        c.machine._digest.value = b"\xee" * 16
+        await mini.pass_time(2)
+        mini.heal("c")
+        await a.kv.put("k", 9)
+        await mini.pass_time(3)
+        assert len(c.out) == 1 and "differs" in str(c.out[0])
+        assert not (a.out or b.out)

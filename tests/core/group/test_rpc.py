@@ -21,6 +21,8 @@ from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.rpc import Requests
 from tests.core.group.virtual import run_virtual
 
+pytestmark = pytest.mark.runner(run=run_virtual)
+
 
 class Pair:
     """Hosts a and b with a wire between them that can be cut."""
@@ -54,161 +56,134 @@ class Pair:
         return send
 
 
-def test_an_answer_that_finds_no_room_is_sent_again() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        answers: list[requests.Reply] = []
-        pair.b.handle("later", lambda peer, args, reply: answers.append(reply))
-        asked = asyncio.ensure_future(pair.a.ask("b", "later", [], 60))
-        await asyncio.sleep(0.1)  # tidy-ok: in virtual time
-        began, pair.up = pair.clock.monotonic(), False
-        answers[0]("well")
-        await asyncio.sleep(0.5)  # tidy-ok: in virtual time, for some tries
-        pair.up = True
-        assert await asked == "well"
-        assert pair.clock.monotonic() - began < 1
-
-    run_virtual(scenario())
+async def test_an_answer_that_finds_no_room_is_sent_again() -> None:
+    pair = Pair()
+    answers: list[requests.Reply] = []
+    pair.b.handle("later", lambda peer, args, reply: answers.append(reply))
+    asked = asyncio.ensure_future(pair.a.ask("b", "later", [], 60))
+    await asyncio.sleep(0.1)  # tidy-ok: in virtual time
+    began, pair.up = pair.clock.monotonic(), False
+    answers[0]("well")
+    await asyncio.sleep(0.5)  # tidy-ok: in virtual time, for some tries
+    pair.up = True
+    assert await asked == "well"
+    assert pair.clock.monotonic() - began < 1
 
 
-def test_a_question_is_answered_by_the_peer_or_by_this_host() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        for host in (pair.a, pair.b):
-            host.handle("double", lambda peer, args, reply: reply(2 * args[0]))
-        assert await pair.a.ask("b", "double", [21], 1.0) == 42
-        assert await pair.a.ask("a", "double", [4], 1.0) == 8
-
-    run_virtual(scenario())
+async def test_a_question_is_answered_by_the_peer_or_by_this_host() -> None:
+    pair = Pair()
+    for host in (pair.a, pair.b):
+        host.handle("double", lambda peer, args, reply: reply(2 * args[0]))
+    assert await pair.a.ask("b", "double", [21], 1.0) == 42
+    assert await pair.a.ask("a", "double", [4], 1.0) == 8
 
 
-def test_errors_cross_the_wire_with_their_meaning() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        pair.b.handle("no", lambda peer, args, reply: reply(NotCommitted("not now")))
-        pair.b.handle("broken", lambda peer, args, reply: reply(args[7]))
-        with pytest.raises(NotCommitted, match="not now"):
-            await pair.a.ask("b", "no", [], 1.0)
-        with pytest.raises(UsageError, match="malformed"):
-            await pair.a.ask("b", "broken", [], 1.0)
-        with pytest.raises(UsageError, match="no method"):
-            await pair.a.ask("b", "unheard", [], 1.0)
-
-    run_virtual(scenario())
+async def test_errors_cross_the_wire_with_their_meaning() -> None:
+    pair = Pair()
+    pair.b.handle("no", lambda peer, args, reply: reply(NotCommitted("not now")))
+    pair.b.handle("broken", lambda peer, args, reply: reply(args[7]))
+    with pytest.raises(NotCommitted, match="not now"):
+        await pair.a.ask("b", "no", [], 1.0)
+    with pytest.raises(UsageError, match="malformed"):
+        await pair.a.ask("b", "broken", [], 1.0)
+    with pytest.raises(UsageError, match="no method"):
+        await pair.a.ask("b", "unheard", [], 1.0)
 
 
-def test_silence_a_broken_link_and_no_link_end_the_question() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        pair.swallow = True
-        with pytest.raises(OutcomeUnknown):
-            await pair.a.ask("b", "x", [], 0.5)
-        waiting = asyncio.ensure_future(pair.a.ask("b", "x", [], 50))
+async def test_silence_a_broken_link_and_no_link_end_the_question() -> None:
+    pair = Pair()
+    pair.swallow = True
+    with pytest.raises(OutcomeUnknown):
+        await pair.a.ask("b", "x", [], 0.5)
+    waiting = asyncio.ensure_future(pair.a.ask("b", "x", [], 50))
+    await asyncio.sleep(0)
+    pair.a.on_peer_down("b")
+    with pytest.raises(OutcomeUnknown, match="broke"):
+        await waiting
+    pair.up = False
+    with pytest.raises(Unavailable) as caught:
+        await pair.a.ask("b", "x", [], 0.5)
+    assert caught.value.outcome == "not_applied"
+    assert pair.a.statistics()["pending"] == 0
+
+
+async def test_a_late_second_or_foreign_answer_is_ignored() -> None:
+    pair = Pair()
+    replies: list[Any] = []
+    pair.b.handle("later", lambda peer, args, reply: replies.append(reply))
+    asked = asyncio.ensure_future(pair.a.ask("b", "later", [], 5))
+    for _ in range(3):
         await asyncio.sleep(0)
-        pair.a.on_peer_down("b")
-        with pytest.raises(OutcomeUnknown, match="broke"):
-            await waiting
-        pair.up = False
-        with pytest.raises(Unavailable) as caught:
-            await pair.a.ask("b", "x", [], 0.5)
-        assert caught.value.outcome == "not_applied"
-        assert pair.a.statistics()["pending"] == 0
-
-    run_virtual(scenario())
+    pair.a.on_message("c", {"type": "res", "id": 1, "ok": "forged"})
+    assert not asked.done()
+    replies[0]("yes")
+    replies[0]("again")
+    assert await asked == "yes"
 
 
-def test_a_late_second_or_foreign_answer_is_ignored() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        replies: list[Any] = []
-        pair.b.handle("later", lambda peer, args, reply: replies.append(reply))
-        asked = asyncio.ensure_future(pair.a.ask("b", "later", [], 5))
-        for _ in range(3):
-            await asyncio.sleep(0)
-        pair.a.on_message("c", {"type": "res", "id": 1, "ok": "forged"})
-        assert not asked.done()
-        replies[0]("yes")
-        replies[0]("again")
-        assert await asked == "yes"
-
-    run_virtual(scenario())
+async def test_a_handler_that_never_answers_is_forgotten_at_the_deadline() -> None:
+    pair = Pair()
+    pair.b.handle("never", lambda peer, args, reply: None)
+    for _ in range(3):
+        with pytest.raises(OutcomeUnknown):
+            await pair.a.ask("b", "never", [], 0.1)
+    passed = pair.loop.create_future()
+    pair.loop.call_later(0.2, passed.set_result, None)
+    await passed
+    assert pair.b._answering == {"a": 0}
 
 
-def test_a_handler_that_never_answers_is_forgotten_at_the_deadline() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        pair.b.handle("never", lambda peer, args, reply: None)
-        for _ in range(3):
-            with pytest.raises(OutcomeUnknown):
-                await pair.a.ask("b", "never", [], 0.1)
-        passed = pair.loop.create_future()
-        pair.loop.call_later(0.2, passed.set_result, None)
-        await passed
-        assert pair.b._answering == {"a": 0}
-
-    run_virtual(scenario())
-
-
-def test_malformed_questions_change_nothing() -> None:
-    async def scenario() -> None:
-        pair = Pair()
-        for message in (
-            {"type": "req"},
-            {"type": "req", "id": "1", "method": "m", "args": [], "deadline_ms": 1},
-            {"type": "req", "id": 1, "method": "m", "args": {}, "deadline_ms": 1},
-            {"type": "req", "id": 1, "method": 3, "args": [], "deadline_ms": 1},
-            {"type": "res", "id": [1]},
-            {"type": "res"},
-        ):
-            assert pair.a.on_message("b", message)
-        assert not pair.a.on_message("b", {"type": "append_entries"})
-        assert pair.a.statistics()["handled_total"] == 0
-
-    run_virtual(scenario())
+async def test_malformed_questions_change_nothing() -> None:
+    pair = Pair()
+    for message in (
+        {"type": "req"},
+        {"type": "req", "id": "1", "method": "m", "args": [], "deadline_ms": 1},
+        {"type": "req", "id": 1, "method": "m", "args": {}, "deadline_ms": 1},
+        {"type": "req", "id": 1, "method": 3, "args": [], "deadline_ms": 1},
+        {"type": "res", "id": [1]},
+        {"type": "res"},
+    ):
+        assert pair.a.on_message("b", message)
+    assert not pair.a.on_message("b", {"type": "append_entries"})
+    assert pair.a.statistics()["handled_total"] == 0
 
 
-def test_questions_of_one_peer_are_bounded_and_stopping_ends_them(
+async def test_questions_of_one_peer_are_bounded_and_stopping_ends_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(requests, "ANSWERING_REQUESTS_MAX", 3)
 
-    async def scenario() -> None:
-        pair = Pair()
-        pair.b.handle("never", lambda peer, args, reply: None)
-        asked = [asyncio.ensure_future(pair.a.ask("b", "never", [], 50)) for _ in range(4)]
-        for _ in range(4):
-            await asyncio.sleep(0)
-        assert isinstance(asked[3].exception(), NotCommitted), "overloaded, definitely not done"
-        pair.a.stop()
-        done = await asyncio.gather(*asked[:3], return_exceptions=True)
-        assert all(isinstance(error, OutcomeUnknown) for error in done)
-        with pytest.raises(Stopped):
-            await pair.a.ask("b", "never", [], 1)
-
-    run_virtual(scenario())
+    pair = Pair()
+    pair.b.handle("never", lambda peer, args, reply: None)
+    asked = [asyncio.ensure_future(pair.a.ask("b", "never", [], 50)) for _ in range(4)]
+    for _ in range(4):
+        await asyncio.sleep(0)
+    assert isinstance(asked[3].exception(), NotCommitted), "overloaded, definitely not done"
+    pair.a.stop()
+    done = await asyncio.gather(*asked[:3], return_exceptions=True)
+    assert all(isinstance(error, OutcomeUnknown) for error in done)
+    with pytest.raises(Stopped):
+        await pair.a.ask("b", "never", [], 1)
 
 
 @pytest.mark.parametrize("injected", [False, True])
-def test_an_answer_to_another_life_of_this_host_answers_nothing(injected: bool) -> None:
+async def test_an_answer_to_another_life_of_this_host_answers_nothing(injected: bool) -> None:
     """Injected bug: every incarnation numbers its requests from the same value."""
 
-    async def scenario() -> None:
-        pair = Pair()
-        slow: asyncio.Future[requests.Reply] = pair.loop.create_future()
-        pair.b.handle("slow", lambda peer, args, reply: slow.set_result(reply))
-        pair.b.handle("double", lambda peer, args, reply: pair.loop.call_soon(reply, 2 * args[0]))
-        former = asyncio.ensure_future(pair.a.ask("b", "slow", [], 50))
-        answer = await slow
-        pair.a.stop()
-        pair.hosts["a"] = pair.start("a", run_id=0 if injected else 7 << 40)
-        pair.b._heard.clear()  # for the requests; this test is about the responses
-        asked = asyncio.ensure_future(pair.hosts["a"].ask("b", "double", [21], 50))
-        await asyncio.sleep(0)
-        answer("what the former life wanted to know")
-        assert await asked == ("what the former life wanted to know" if injected else 42)
-        await asyncio.gather(former, return_exceptions=True)
-
-    run_virtual(scenario())
+    pair = Pair()
+    slow: asyncio.Future[requests.Reply] = pair.loop.create_future()
+    pair.b.handle("slow", lambda peer, args, reply: slow.set_result(reply))
+    pair.b.handle("double", lambda peer, args, reply: pair.loop.call_soon(reply, 2 * args[0]))
+    former = asyncio.ensure_future(pair.a.ask("b", "slow", [], 50))
+    answer = await slow
+    pair.a.stop()
+    pair.hosts["a"] = pair.start("a", run_id=0 if injected else 7 << 40)
+    pair.b._heard.clear()  # for the requests; this test is about the responses
+    asked = asyncio.ensure_future(pair.hosts["a"].ask("b", "double", [21], 50))
+    await asyncio.sleep(0)
+    answer("what the former life wanted to know")
+    assert await asked == ("what the former life wanted to know" if injected else 42)
+    await asyncio.gather(former, return_exceptions=True)
 
 
 def test_a_late_copy_of_a_question_is_not_carried_out_again() -> None:

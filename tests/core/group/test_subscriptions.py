@@ -12,6 +12,8 @@ from quorate.core.prefix_index import Prefixes
 from tests.core.group.mini import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
+pytestmark = pytest.mark.runner(run=run_virtual)
+
 
 async def steps_of_a_put(host: MiniHost) -> int:
     with Steps():
@@ -77,31 +79,28 @@ def test_looking_at_each_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cost_beside(beside_watches, 200) > 1.1 * cost_beside(beside_watches, 2)
 
 
-def test_a_watch_gets_what_it_wants_once_however_it_waits() -> None:
+async def test_a_watch_gets_what_it_wants_once_however_it_waits() -> None:
     """Overlapping prefixes, an abandoned wait, a late reader, and another host."""
 
-    async def scenario() -> None:
-        async with MiniGroup("ab") as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            watches = [b.kv.watch(prefix) for prefix in ("", "k", "k/1", "k/1/long", "x")]
-            first = [asyncio.ensure_future(anext(watch)) for watch in watches]
-            await mini.pass_time(1)
-            assert {watch.cursor for watch in watches} == {b.machine.revision + 1}
-            for task in first[:3]:
-                task.cancel()
-            await a.kv.put("k/1", "one")
-            await a.kv.put("y", "two")
-            await a.kv.put("k/1", "three")
-            await mini.pass_time(1)
-            found = [[(await anext(watch)).value for _ in range(2)] for watch in watches[:3]]
-            assert found == [["one", "two"], ["one", "three"], ["one", "three"]]
-            assert not first[3].done() and not first[4].done()
-            assert watches[3].cursor == b.machine.revision + 1, "it has seen all of that"
-            await a.kv.put("x", "four")
-            assert (await first[4]).value == "four"
-            first[3].cancel()
-
-    run_virtual(scenario())
+    async with MiniGroup("ab") as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        watches = [b.kv.watch(prefix) for prefix in ("", "k", "k/1", "k/1/long", "x")]
+        first = [asyncio.ensure_future(anext(watch)) for watch in watches]
+        await mini.pass_time(1)
+        assert {watch.cursor for watch in watches} == {b.machine.revision + 1}
+        for task in first[:3]:
+            task.cancel()
+        await a.kv.put("k/1", "one")
+        await a.kv.put("y", "two")
+        await a.kv.put("k/1", "three")
+        await mini.pass_time(1)
+        found = [[(await anext(watch)).value for _ in range(2)] for watch in watches[:3]]
+        assert found == [["one", "two"], ["one", "three"], ["one", "three"]]
+        assert not first[3].done() and not first[4].done()
+        assert watches[3].cursor == b.machine.revision + 1, "it has seen all of that"
+        await a.kv.put("x", "four")
+        assert (await first[4]).value == "four"
+        first[3].cancel()
 
 
 def test_who_waits_through_a_snapshot_looks_at_the_history() -> None:
@@ -124,7 +123,7 @@ def test_who_waits_through_a_snapshot_looks_at_the_history() -> None:
     run_virtual(scenario())
 
 
-def test_what_is_cancelled_leaves_nothing_even_without_a_leader() -> None:
+async def test_what_is_cancelled_leaves_nothing_even_without_a_leader() -> None:
     """Neither a one-hour lease nor a queue entry remains, however long the group is
     unresponsive.
     """
@@ -133,34 +132,28 @@ def test_what_is_cancelled_leaves_nothing_even_without_a_leader() -> None:
         async with host.lock("l", ttl=ttl):
             await host.mini.loop.create_future()  # until it is cancelled
 
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b = mini.hosts["b"]
-            for ttl in (None, 3600.0):
-                for steps in range(1, 12):
-                    entering = asyncio.ensure_future(hold(b, ttl))
-                    await mini.pass_time(steps * 0.0005)
-                    mini.lead(None)
-                    entering.cancel()
-                    await asyncio.gather(entering, return_exceptions=True)
-                    await mini.pass_time(10)
-                    mini.lead("a")
-                    await mini.pass_time(3)
-                    assert b.machine.lock("l") is None, (ttl, steps)
-                    assert all(one.ttl_ms < 3_600_000 for one in b.machine.leases())
-
-    run_virtual(scenario())
-
-
-def test_a_lock_whose_release_nobody_heard_is_released_later() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            async with b.lock("l"):
+    async with MiniGroup() as mini:
+        b = mini.hosts["b"]
+        for ttl in (None, 3600.0):
+            for steps in range(1, 12):
+                entering = asyncio.ensure_future(hold(b, ttl))
+                await mini.pass_time(steps * 0.0005)
                 mini.lead(None)
-            await mini.pass_time(3)
-            mini.lead("a")
-            async with a.lock("l", timeout=3):
-                assert b.machine.lock("l")
+                entering.cancel()
+                await asyncio.gather(entering, return_exceptions=True)
+                await mini.pass_time(10)
+                mini.lead("a")
+                await mini.pass_time(3)
+                assert b.machine.lock("l") is None, (ttl, steps)
+                assert all(one.ttl_ms < 3_600_000 for one in b.machine.leases())
 
-    run_virtual(scenario())
+
+async def test_a_lock_whose_release_nobody_heard_is_released_later() -> None:
+    async with MiniGroup() as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        async with b.lock("l"):
+            mini.lead(None)
+        await mini.pass_time(3)
+        mini.lead("a")
+        async with a.lock("l", timeout=3):
+            assert b.machine.lock("l")

@@ -1,14 +1,10 @@
 """The only voter has nobody to wait for."""
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.scenarios import run_scenario
 
 
-def test_it_serves_long_before_an_election_is_due():
-    async def scenario():
-        async with VirtualCluster.local(1, election_min_s=20, election_max_s=40) as cluster:
-            await cluster.hosts["a"].kv.put("k", 1)
-            await cluster.kill("a")
-            assert await (await cluster.restart("a")).kv.get("k", timeout=1) == 1
-
-    run_scenario(scenario())
+async def test_it_serves_long_before_an_election_is_due():
+    async with VirtualCluster.local(1, election_min_s=20, election_max_s=40) as cluster:
+        await cluster.hosts["a"].kv.put("k", 1)
+        await cluster.kill("a")
+        assert await (await cluster.restart("a")).kv.get("k", timeout=1) == 1

@@ -114,20 +114,18 @@ def test_an_alias_of_an_undefined_name_is_a_placeholder():
     assert signature_of(names["f"], "f").read((1, 2, PLAIN), {}) == ((1, 2, TEA), {})
 
 
-def test_agents_runs_and_jobs_get_their_declared_types(tmp_path):
+@pytest.mark.runner(run=run_real)
+async def test_agents_runs_and_jobs_get_their_declared_types(tmp_path):
     async def handle(item: Item, note: Hidden = None) -> str:
         return item.parts[0].name
 
-    async def scenario():
-        async with quorate.Host.open(tmp_path / "a", timeout_s=60) as host:
-            host.agents.register(Shop)
-            await host.agents.ready(60)
-            shop = host.agents.get(Shop, "shop")
-            assert await shop.add(TEA) == [TEA, Item("TEA")]
-            assert await shop.order(TEA) == Item("tea!")
-            assert await shop.wrap(Box(item=1)) == Box(item=1, inner=Box(item=1))
-            worker = asyncio.create_task(host.queue("jobs").work(handle))
-            assert await (await host.queue("jobs").put(TEA)) == "leaf"
-            worker.cancel()
-
-    run_real(scenario())
+    async with quorate.Host.open(tmp_path / "a", timeout_s=60) as host:
+        host.agents.register(Shop)
+        await host.agents.ready(60)
+        shop = host.agents.get(Shop, "shop")
+        assert await shop.add(TEA) == [TEA, Item("TEA")]
+        assert await shop.order(TEA) == Item("tea!")
+        assert await shop.wrap(Box(item=1)) == Box(item=1, inner=Box(item=1))
+        worker = asyncio.create_task(host.queue("jobs").work(handle))
+        assert await (await host.queue("jobs").put(TEA)) == "leaf"
+        worker.cancel()

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -40,6 +41,8 @@ from quorate.core.wire.handshake import (
 )
 from tests.core.wire.hosts import SECRET, TestMesh, cluster, make, run, until
 from tests.core.wire.support import GROWTH_BYTES_MAX, rss_bytes
+
+pytestmark = pytest.mark.runner(run=run)
 
 LIMITS = WireLimits(message_bytes_max=1 << 20, reassembly_bytes_max=1 << 20)
 A = LocalIdentity("a", "tests", b"A" * 16, SECRET)
@@ -219,32 +222,26 @@ async def besiege(target: TestMesh, honest: TestMesh, streams: Iterator[bytes]) 
     assert rss_bytes() - before < GROWTH_BYTES_MAX
 
 
-def test_a_live_mesh_under_siege_serves_its_peer() -> None:
-    async def scenario() -> None:
-        rng = random.Random(7)
-        source = mutants(rng)
-        skipping = (stream for stream in source if rng.random() < 0.1)
-        b, c = make("b", limits=WireLimits()), make("c", limits=WireLimits())
-        async with cluster(b, c):
-            b.add_peer("a", "127.0.0.1:1")  # known, so that the replayed conversation gets far
-            await besiege(b, c, skipping)
-            assert not b.reachability()["a"]["inbound"]
-
-    run(scenario())
+async def test_a_live_mesh_under_siege_serves_its_peer() -> None:
+    rng = random.Random(7)
+    source = mutants(rng)
+    skipping = (stream for stream in source if rng.random() < 0.1)
+    b, c = make("b", limits=WireLimits()), make("c", limits=WireLimits())
+    async with cluster(b, c):
+        b.add_peer("a", "127.0.0.1:1")  # known, so that the replayed conversation gets far
+        await besiege(b, c, skipping)
+        assert not b.reachability()["a"]["inbound"]
 
 
-def test_a_replay_over_the_wire_is_refused() -> None:
-    async def scenario() -> None:
-        b = make("b")
-        async with cluster(b):
-            b.add_peer("a", "127.0.0.1:1")
-            answer = await Raw(b.address or "").say(*conversation())
-            assert b"replay" in answer
-            assert b.heard.messages == []
-            refusals: Any = b.statistics()["refused"]
-            assert refusals == {"authentication": 1}
-
-    run(scenario())
+async def test_a_replay_over_the_wire_is_refused() -> None:
+    b = make("b")
+    async with cluster(b):
+        b.add_peer("a", "127.0.0.1:1")
+        answer = await Raw(b.address or "").say(*conversation())
+        assert b"replay" in answer
+        assert b.heard.messages == []
+        refusals: Any = b.statistics()["refused"]
+        assert refusals == {"authentication": 1}
 
 
 def test_slow_strangers_are_few_and_soon_gone() -> None:
@@ -278,41 +275,38 @@ def test_slow_strangers_are_few_and_soon_gone() -> None:
     run(scenario())
 
 
-def test_a_hostile_acceptor_gets_nothing_and_tells_nothing() -> None:
+async def test_a_hostile_acceptor_gets_nothing_and_tells_nothing() -> None:
     """Somebody else listens where a peer should: the dialler never believes it."""
 
-    async def scenario() -> None:
-        rng = random.Random(11)
-        source = mutants(rng)
-        replies = [
-            frame(Kind.NOTICE, codec.dumps({"code": "x", "text": "believe me"})),
-            number_frame(Kind.ACK, 1),
-            frame(Kind.HANDSHAKE, codec.dumps({"t": "welcome", "proof": b""})),
-            frame(Kind.MESSAGE, codec.dumps({"evil": 1})),
-        ]
-        served = 0
-        heard = b""
+    rng = random.Random(11)
+    source = mutants(rng)
+    replies = [
+        frame(Kind.NOTICE, codec.dumps({"code": "x", "text": "believe me"})),
+        number_frame(Kind.ACK, 1),
+        frame(Kind.HANDSHAKE, codec.dumps({"t": "welcome", "proof": b""})),
+        frame(Kind.MESSAGE, codec.dumps({"evil": 1})),
+    ]
+    served = 0
+    heard = b""
 
-        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            nonlocal served, heard
-            reply = replies[served] if served < len(replies) else next(source)
-            served += 1
-            with suppress(OSError):
-                writer.write(reply)
-                writer.write_eof()
-                heard += await reader.read()
-            writer.transport.abort()
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nonlocal served, heard
+        reply = replies[served] if served < len(replies) else next(source)
+        served += 1
+        with suppress(OSError):
+            writer.write(reply)
+            writer.write_eof()
+            heard += await reader.read()
+        writer.transport.abort()
 
-        server = await asyncio.start_server(serve, "127.0.0.1", 0)
-        host, port = server.sockets[0].getsockname()
-        limits = WireLimits(backoff_min_s=0.001, backoff_max_s=0.001)
-        a = make("a", {"b": f"{host}:{port}"}, limits=limits)
-        async with cluster(a):
-            await until(lambda: served >= 500, "five hundred answers")
-            assert a.heard.ups == a.heard.downs == a.heard.messages == []
-            assert not any("believe me" in text for _peer, text in a.heard.problems)
-            assert not a.is_up("b")
-        server.close()
-        assert b"proof" not in heard  # nobody answered the hello well enough to be shown a proof
-
-    run(scenario())
+    server = await asyncio.start_server(serve, "127.0.0.1", 0)
+    host, port = server.sockets[0].getsockname()
+    limits = WireLimits(backoff_min_s=0.001, backoff_max_s=0.001)
+    a = make("a", {"b": f"{host}:{port}"}, limits=limits)
+    async with cluster(a):
+        await until(lambda: served >= 500, "five hundred answers")
+        assert a.heard.ups == a.heard.downs == a.heard.messages == []
+        assert not any("believe me" in text for _peer, text in a.heard.problems)
+        assert not a.is_up("b")
+    server.close()
+    assert b"proof" not in heard  # nobody answered the hello well enough to be shown a proof

@@ -20,6 +20,8 @@ from quorate.core.wire.handshake import AuthenticatedPeer, Dialler, LocalIdentit
 from tests.core.wire.hosts import SECRET, cluster, make, run, until
 from tests.core.wire.support import GROWTH_BYTES_MAX, rss_bytes
 
+pytestmark = pytest.mark.runner(run=run)
+
 
 class Insider:
     """A peer that knows the secret and then misbehaves."""
@@ -55,36 +57,33 @@ class Insider:
             self.writer.transport.abort()
 
 
-def test_a_peer_that_turns_malformed_is_cut_off_and_others_are_not() -> None:
-    async def scenario() -> None:
-        b, c = make("b", limits=WireLimits()), make("c", limits=WireLimits())
-        async with cluster(b, c):
-            b.add_peer("a", "127.0.0.1:1")
-            bad = [
-                struct.pack(">I", 0),
-                struct.pack(">IB", 2**31, 1),
-                frame(Kind.HANDSHAKE, b"\xa0"),
-                frame(Kind.NOTICE, b"\xa0"),
-                frame(Kind.MESSAGE, b"\x81" * 40 + b"\x00"),
-                frame(Kind.MESSAGE, b"\x00"),
-                frame(Kind.MESSAGE, b"\xa2\x61a\x01\x61a\x02"),
-                frame(Kind.PING, b"1234"),
-                chunk_frame(1, b"", last=True),
-                b"".join(chunk_frame(n, b"x", last=False) for n in range(9)),
-            ]
-            for number, stream in enumerate(bad, 1):
-                insider = Insider(b.address or "", "b", sequence=number)
-                await insider.enter()
-                assert b"malformed" in await insider.say_until_closed(stream)
-                await until(lambda: not b.reachability()["a"]["inbound"], "it is cut off")
-            assert b.statistics()["malformed"] == len(bad)
-            assert b.heard.messages == []
-            assert b.heard.fatal == []
-            assert c.send("b", {"fine": 1})
-            await until(lambda: b.heard.messages, "the honest peer")
-            assert c.heard.downs == b.heard.downs == []
-
-    run(scenario())
+async def test_a_peer_that_turns_malformed_is_cut_off_and_others_are_not() -> None:
+    b, c = make("b", limits=WireLimits()), make("c", limits=WireLimits())
+    async with cluster(b, c):
+        b.add_peer("a", "127.0.0.1:1")
+        bad = [
+            struct.pack(">I", 0),
+            struct.pack(">IB", 2**31, 1),
+            frame(Kind.HANDSHAKE, b"\xa0"),
+            frame(Kind.NOTICE, b"\xa0"),
+            frame(Kind.MESSAGE, b"\x81" * 40 + b"\x00"),
+            frame(Kind.MESSAGE, b"\x00"),
+            frame(Kind.MESSAGE, b"\xa2\x61a\x01\x61a\x02"),
+            frame(Kind.PING, b"1234"),
+            chunk_frame(1, b"", last=True),
+            b"".join(chunk_frame(n, b"x", last=False) for n in range(9)),
+        ]
+        for number, stream in enumerate(bad, 1):
+            insider = Insider(b.address or "", "b", sequence=number)
+            await insider.enter()
+            assert b"malformed" in await insider.say_until_closed(stream)
+            await until(lambda: not b.reachability()["a"]["inbound"], "it is cut off")
+        assert b.statistics()["malformed"] == len(bad)
+        assert b.heard.messages == []
+        assert b.heard.fatal == []
+        assert c.send("b", {"fine": 1})
+        await until(lambda: b.heard.messages, "the honest peer")
+        assert c.heard.downs == b.heard.downs == []
 
 
 def test_pieces_that_never_end_are_bounded() -> None:
@@ -152,36 +151,30 @@ def test_a_connection_of_the_same_process_replaces_the_older_one_and_its_bytes_a
     run(scenario())
 
 
-def test_no_secret_means_nobody_is_kept_out_and_a_wrong_one_means_everybody() -> None:
+async def test_no_secret_means_nobody_is_kept_out_and_a_wrong_one_means_everybody() -> None:
     """The control of this file: what is refused with a secret enters without one."""
 
-    async def scenario() -> None:
-        me = LocalIdentity("a", "tests", b"A" * 16, NoAuth())
-        for auth, enters in ((NoAuth(), True), (SharedSecret(b"0123456789abcdef"), False)):
-            b = make("b", auth=auth)
-            async with cluster(b):
-                b.add_peer("a", "127.0.0.1:1")
-                insider = Insider(b.address or "", "b")
-                insider._dialler = Dialler(me, to="b", sequence=1, nonce=b"i" * 32)
-                try:
-                    await insider.enter()
-                    assert enters
-                except ConnectionRefusedError:
-                    assert not enters
-                finally:
-                    insider.writer.transport.abort()
-
-    run(scenario())
+    me = LocalIdentity("a", "tests", b"A" * 16, NoAuth())
+    for auth, enters in ((NoAuth(), True), (SharedSecret(b"0123456789abcdef"), False)):
+        b = make("b", auth=auth)
+        async with cluster(b):
+            b.add_peer("a", "127.0.0.1:1")
+            insider = Insider(b.address or "", "b")
+            insider._dialler = Dialler(me, to="b", sequence=1, nonce=b"i" * 32)
+            try:
+                await insider.enter()
+                assert enters
+            except ConnectionRefusedError:
+                assert not enters
+            finally:
+                insider.writer.transport.abort()
 
 
-def test_notices_of_a_peer_are_few() -> None:
-    async def scenario() -> None:
-        a, b = make("a"), make("b")
-        async with cluster(a, b):
-            inbound: Any = b._peers["a"].inbound
-            for number in range(40):
-                inbound._write(frame(Kind.NOTICE, codec.dumps({"code": "x", "text": str(number)})))
-            await until(lambda: a.heard.downs, "the link is closed on it")
-            assert len(a.heard.problems) <= 17
-
-    run(scenario())
+async def test_notices_of_a_peer_are_few() -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        inbound: Any = b._peers["a"].inbound
+        for number in range(40):
+            inbound._write(frame(Kind.NOTICE, codec.dumps({"code": "x", "text": str(number)})))
+        await until(lambda: a.heard.downs, "the link is closed on it")
+        assert len(a.heard.problems) <= 17

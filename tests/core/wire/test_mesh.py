@@ -13,104 +13,91 @@ from quorate.core.errors import ConfigError, InvariantBroken, LimitExceeded
 from quorate.core.wire import Lane, NoAuth, ProtocolError, WireLimits, heartbeat_threads
 from tests.core.wire.hosts import QUICK, SECRET, Proxy, cluster, connected, make, run, until
 
+pytestmark = pytest.mark.runner(run=run)
+
 MIB = 1024 * 1024
 
 
-def test_three_hosts_meet_and_messages_arrive_in_order() -> None:
-    async def scenario() -> None:
-        a, b, c = make("a"), make("b"), make("c")
-        async with cluster(a, b, c):
-            for n in range(500):
-                assert a.send("b", {"n": n})
-                assert c.send("b", {"n": n})
-            await until(lambda: len(b.heard.messages) == 1000, "all messages")
-            for peer in "ac":
-                seen = [message["n"] for who, message in b.heard.messages if who == peer]
-                assert seen == list(range(500))
-            assert sorted(a.heard.ups) == ["b", "c"]
-            await until(lambda: a.rtt("b") is not None, "a round trip")
-            assert 0 < (a.rtt("b") or 0) < 1
-            assert set(a.peers) == {"b", "c"}
-            assert not a.send("z", {})
-            assert not a.send("a", {})
-
-    run(scenario())
+async def test_three_hosts_meet_and_messages_arrive_in_order() -> None:
+    a, b, c = make("a"), make("b"), make("c")
+    async with cluster(a, b, c):
+        for n in range(500):
+            assert a.send("b", {"n": n})
+            assert c.send("b", {"n": n})
+        await until(lambda: len(b.heard.messages) == 1000, "all messages")
+        for peer in "ac":
+            seen = [message["n"] for who, message in b.heard.messages if who == peer]
+            assert seen == list(range(500))
+        assert sorted(a.heard.ups) == ["b", "c"]
+        await until(lambda: a.rtt("b") is not None, "a round trip")
+        assert 0 < (a.rtt("b") or 0) < 1
+        assert set(a.peers) == {"b", "c"}
+        assert not a.send("z", {})
+        assert not a.send("a", {})
 
 
-def test_a_peer_is_known_by_what_it_tells_before_it_is_up_or_heard() -> None:
-    async def scenario() -> None:
-        told = {"folder": "f1"}
-        order: list[object] = []
-        a = make("a", about=lambda: told)
-        b = make(
-            "b",
-            on_peer_about=lambda peer, about: order.append((peer, dict(about))),
-            on_peer_up=order.append,
-            on_message=lambda peer, message: order.append(message),
-        )
-        async with cluster(a, b):
-            assert a.send("b", {"n": 1})
-            await until(lambda: {"n": 1} in order, "the message")
-            first = [order.index(what) for what in (("a", {"folder": "f1"}), "a", {"n": 1})]
-            assert first[0] < min(first[1:])
-            assert order.count(("a", {"folder": "f1"})) == 2  # once a connection
-            assert (dict(b.about("a")), a.about("b"), b.about("z")) == (told, {}, {})
-            told = {"folder": "f2"}
-            a._links["b"].redial("a story")
-            await until(lambda: b.about("a") == {"folder": "f2"}, "what it tells now")
-
-    run(scenario())
+async def test_a_peer_is_known_by_what_it_tells_before_it_is_up_or_heard() -> None:
+    told = {"folder": "f1"}
+    order: list[object] = []
+    a = make("a", about=lambda: told)
+    b = make(
+        "b",
+        on_peer_about=lambda peer, about: order.append((peer, dict(about))),
+        on_peer_up=order.append,
+        on_message=lambda peer, message: order.append(message),
+    )
+    async with cluster(a, b):
+        assert a.send("b", {"n": 1})
+        await until(lambda: {"n": 1} in order, "the message")
+        first = [order.index(what) for what in (("a", {"folder": "f1"}), "a", {"n": 1})]
+        assert first[0] < min(first[1:])
+        assert order.count(("a", {"folder": "f1"})) == 2  # once a connection
+        assert (dict(b.about("a")), a.about("b"), b.about("z")) == (told, {}, {})
+        told = {"folder": "f2"}
+        a._links["b"].redial("a story")
+        await until(lambda: b.about("a") == {"folder": "f2"}, "what it tells now")
 
 
-def test_a_peer_is_dialled_where_it_says_and_is_never_up_at_the_address_before() -> None:
-    async def scenario() -> None:
-        b = make("b")
-        a = make("a", on_peer_about=lambda peer, about: a.add_peer(peer, str(about["address"])))
-        await b.start()
-        proxy = await Proxy(b.address or "").start()
-        b._about = lambda: {"address": proxy.address}
-        try:
-            await a.start()
-            b.add_peer("a", a.address or "")
-            a.add_peer("b", b.address or "")
-            await until(lambda: a.is_up("b"), "the link")
-            assert a.reachability()["b"]["address"] == proxy.address
-            assert proxy.connections == 1
-            assert a.heard.ups == ["b"]
-            assert a.heard.downs == []
-        finally:
-            await a.close()
-            await b.close()
-            await proxy.close()
-
-    run(scenario())
+async def test_a_peer_is_dialled_where_it_says_and_is_never_up_at_the_address_before() -> None:
+    b = make("b")
+    a = make("a", on_peer_about=lambda peer, about: a.add_peer(peer, str(about["address"])))
+    await b.start()
+    proxy = await Proxy(b.address or "").start()
+    b._about = lambda: {"address": proxy.address}
+    try:
+        await a.start()
+        b.add_peer("a", a.address or "")
+        a.add_peer("b", b.address or "")
+        await until(lambda: a.is_up("b"), "the link")
+        assert a.reachability()["b"]["address"] == proxy.address
+        assert proxy.connections == 1
+        assert a.heard.ups == ["b"]
+        assert a.heard.downs == []
+    finally:
+        await a.close()
+        await b.close()
+        await proxy.close()
 
 
-def test_a_bug_in_what_is_told_stops_the_host_and_not_the_link() -> None:
-    async def scenario() -> None:
-        a = make("a", about=lambda: {"address": "x" * 256})
-        b = make("b", on_peer_about=lambda peer, about: about["missing"])
-        async with cluster(a, b):
-            assert isinstance(a.heard.fatal[0], InvariantBroken)
-            assert isinstance(b.heard.fatal[0], InvariantBroken)
-
-    run(scenario())
+async def test_a_bug_in_what_is_told_stops_the_host_and_not_the_link() -> None:
+    a = make("a", about=lambda: {"address": "x" * 256})
+    b = make("b", on_peer_about=lambda peer, about: about["missing"])
+    async with cluster(a, b):
+        assert isinstance(a.heard.fatal[0], InvariantBroken)
+        assert isinstance(b.heard.fatal[0], InvariantBroken)
 
 
-def test_long_messages_travel_in_pieces_and_arrive_whole() -> None:
-    async def scenario() -> None:
-        a, b = make("a"), make("b")
-        async with cluster(a, b):
-            sizes = [1, 64 * 1024 - 30, 64 * 1024, 300_000, 5 * MIB]
-            for size in sizes:
-                assert a.send("b", {"size": size, "body": b"x" * size}, Lane.BULK)
-            await until(lambda: len(b.heard.messages) == len(sizes), "all messages")
-            for _peer, message in b.heard.messages:
-                assert len(message["body"]) == message["size"]
-            with pytest.raises(LimitExceeded):
-                a.send("b", {"body": bytes(34 * MIB)})
-
-    run(scenario())
+async def test_long_messages_travel_in_pieces_and_arrive_whole() -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        sizes = [1, 64 * 1024 - 30, 64 * 1024, 300_000, 5 * MIB]
+        for size in sizes:
+            assert a.send("b", {"size": size, "body": b"x" * size}, Lane.BULK)
+        await until(lambda: len(b.heard.messages) == len(sizes), "all messages")
+        for _peer, message in b.heard.messages:
+            assert len(message["body"]) == message["size"]
+        with pytest.raises(LimitExceeded):
+            a.send("b", {"body": bytes(34 * MIB)})
 
 
 def test_an_urgent_message_overtakes_fifty_megabytes() -> None:
@@ -137,46 +124,43 @@ def test_an_urgent_message_overtakes_fifty_megabytes() -> None:
     run(scenario())
 
 
-def test_queues_are_bounded_and_a_sender_can_wait_for_room() -> None:
-    async def scenario() -> None:
-        limits = WireLimits(bulk_queue_bytes_max=MIB, transport_buffer_bytes_max=256 * 1024)
-        a, b = make("a", limits=limits), make("b", limits=limits)
-        async with cluster(a, b):
-            proxy = await Proxy(b.address or "").start()
-            try:
-                a.set_override("b", proxy.address)
-                await until(lambda: proxy.connections == 1 and a.is_up("b"), "through the proxy")
-                proxy.cut()
-                sent = 0
-                body = bytes(60_000)
+async def test_queues_are_bounded_and_a_sender_can_wait_for_room() -> None:
+    limits = WireLimits(bulk_queue_bytes_max=MIB, transport_buffer_bytes_max=256 * 1024)
+    a, b = make("a", limits=limits), make("b", limits=limits)
+    async with cluster(a, b):
+        proxy = await Proxy(b.address or "").start()
+        try:
+            a.set_override("b", proxy.address)
+            await until(lambda: proxy.connections == 1 and a.is_up("b"), "through the proxy")
+            proxy.cut()
+            sent = 0
+            body = bytes(60_000)
 
-                def stuck() -> bool:
-                    nonlocal sent
-                    while a.send("b", {"body": body}, Lane.BULK):
-                        sent += 1
-                    link = a._links["b"]
-                    is_blocked = link._paused or link._pacer.is_blocked
-                    return is_blocked and not link.lanes.room(Lane.BULK)
+            def stuck() -> bool:
+                nonlocal sent
+                while a.send("b", {"body": body}, Lane.BULK):
+                    sent += 1
+                link = a._links["b"]
+                is_blocked = link._paused or link._pacer.is_blocked
+                return is_blocked and not link.lanes.room(Lane.BULK)
 
-                await until(stuck, "the lane to fill up")
-                queues: Any = a.statistics()["links"]
-                assert queues["b"]["queued_bytes"][2] <= MIB
-                assert queues["b"]["transport_bytes"] <= 256 * 1024
-                assert a.send("b", {"urgent": 1}, Lane.URGENT)
-                waiting = asyncio.ensure_future(a.wait_writable("b", Lane.BULK))
-                cancelled = asyncio.ensure_future(a.wait_writable("b", Lane.BULK))
-                await asyncio.sleep(0)
-                cancelled.cancel()
-                assert not waiting.done()
-                proxy.heal()
-                assert await waiting
-                await until(lambda: len(b.heard.messages) >= sent, "all that was accepted")
-                assert not a._links["b"]._writable
-            finally:
-                await proxy.close()
-            assert not await a.wait_writable("nobody")
-
-    run(scenario())
+            await until(stuck, "the lane to fill up")
+            queues: Any = a.statistics()["links"]
+            assert queues["b"]["queued_bytes"][2] <= MIB
+            assert queues["b"]["transport_bytes"] <= 256 * 1024
+            assert a.send("b", {"urgent": 1}, Lane.URGENT)
+            waiting = asyncio.ensure_future(a.wait_writable("b", Lane.BULK))
+            cancelled = asyncio.ensure_future(a.wait_writable("b", Lane.BULK))
+            await asyncio.sleep(0)
+            cancelled.cancel()
+            assert not waiting.done()
+            proxy.heal()
+            assert await waiting
+            await until(lambda: len(b.heard.messages) >= sent, "all that was accepted")
+            assert not a._links["b"]._writable
+        finally:
+            await proxy.close()
+        assert not await a.wait_writable("nobody")
 
 
 def test_waiting_for_room_ends_when_the_link_goes_down() -> None:
@@ -225,15 +209,12 @@ def test_a_wrong_setting_is_refused_when_it_is_given(wrong: dict[str, Any]) -> N
         make("a", **wrong)
 
 
-def test_a_port_that_is_taken_is_said() -> None:
-    async def scenario() -> None:
-        a = make("a")
-        async with cluster(a):
-            second = make("b", listen=a.address)
-            with pytest.raises(ConfigError, match="cannot listen on"):
-                await second.start()
-
-    run(scenario())
+async def test_a_port_that_is_taken_is_said() -> None:
+    a = make("a")
+    async with cluster(a):
+        second = make("b", listen=a.address)
+        with pytest.raises(ConfigError, match="cannot listen on"):
+            await second.start()
 
 
 def test_a_handler_that_raises_is_fatal_and_the_reader_lives() -> None:
@@ -299,47 +280,41 @@ def test_limits_of_the_quick_tests_are_valid() -> None:
     assert QUICK.ping_interval_s < QUICK.twin_silence_s
 
 
-def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
-    async def scenario() -> None:
-        a, b = make("a"), make("b")
-        async with cluster(a, b):
-            before = b.heard.ups[:], b.heard.downs[:]
-            for _ in range(2):
-                heartbeat_thread = make(
-                    "a",
-                    listen=None,
-                    about=lambda: {heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
+async def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        before = b.heard.ups[:], b.heard.downs[:]
+        for _ in range(2):
+            heartbeat_thread = make(
+                "a",
+                listen=None,
+                about=lambda: {heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
+            )
+            async with cluster(heartbeat_thread, meet=False):
+                heartbeat_thread.add_peer("b", b.address or "")
+                await until(
+                    lambda heartbeat_thread=heartbeat_thread: heartbeat_thread.send(
+                        "b", {"says": "wait"}
+                    ),
+                    "a link",
                 )
-                async with cluster(heartbeat_thread, meet=False):
-                    heartbeat_thread.add_peer("b", b.address or "")
-                    await until(
-                        lambda heartbeat_thread=heartbeat_thread: heartbeat_thread.send(
-                            "b", {"says": "wait"}
-                        ),
-                        "a link",
-                    )
-                    await until(lambda: b.heard.messages, "a message")
-                    assert b.heard.messages.pop() == ("a", {"says": "wait"})
-                    assert a.send("b", {"n": 1}) and b.send("a", {"n": 2})
-                    await until(lambda: a.heard.messages and b.heard.messages, "both directions")
-                    assert (a.heard.messages.pop(), b.heard.messages.pop()) == (
-                        ("b", {"n": 2}),
-                        ("a", {"n": 1}),
-                    )
-            assert (b.heard.ups, b.heard.downs) == before
-            assert not b.heard.problems and not a.heard.problems
-
-    run(scenario())
+                await until(lambda: b.heard.messages, "a message")
+                assert b.heard.messages.pop() == ("a", {"says": "wait"})
+                assert a.send("b", {"n": 1}) and b.send("a", {"n": 2})
+                await until(lambda: a.heard.messages and b.heard.messages, "both directions")
+                assert (a.heard.messages.pop(), b.heard.messages.pop()) == (
+                    ("b", {"n": 2}),
+                    ("a", {"n": 1}),
+                )
+        assert (b.heard.ups, b.heard.downs) == before
+        assert not b.heard.problems and not a.heard.problems
 
 
-def test_messages_that_wait_for_the_window_are_sent_at_close() -> None:
-    async def scenario() -> None:
-        a, b = make("a"), make("b")
-        async with cluster(a, b):
-            for _ in range(200):
-                assert a.send("b", {"body": bytes(1000)})
-            a.uncork()
-            await a.close()
-            await until(lambda: len(b.heard.messages) == 200, "all messages")
-
-    run(scenario())
+async def test_messages_that_wait_for_the_window_are_sent_at_close() -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        for _ in range(200):
+            assert a.send("b", {"body": bytes(1000)})
+        a.uncork()
+        await a.close()
+        await until(lambda: len(b.heard.messages) == 200, "all messages")

@@ -14,6 +14,8 @@ from quorate.core.wire import Lane, MutualTls, NoAuth, WireLimits
 from quorate.core.wire.tls import client_context, dev_certificates, server_context
 from tests.core.wire.hosts import TestMesh, cluster, make, run, until
 
+pytestmark = pytest.mark.runner(run=run)
+
 HARD = WireLimits(handshake_deadline_s=1.0, backoff_min_s=0.02, backoff_max_s=0.05)
 
 
@@ -22,27 +24,24 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> dict[str, MutualTl
     return dev_certificates(tmp_path_factory.mktemp("tls"), ["a", "b", "c"])
 
 
-def test_two_hosts_meet_by_certificate(certificates: dict[str, MutualTls]) -> None:
-    async def scenario() -> None:
-        a = make("a", auth=certificates["a"], listen="0.0.0.0:0")
-        b = make("b", auth=certificates["b"])
-        await a.start()
-        await b.start()
-        try:
-            port = (a.address or "").rpartition(":")[2]
-            a.add_peer("b", b.address or "")
-            b.add_peer("a", f"localhost:{port}")
-            await until(lambda: a.is_up("b") and b.is_up("a"), "both links")
-            body = bytes(3_000_000)
-            assert a.send("b", {"body": body}, Lane.BULK)
-            assert b.send("a", {"n": 1})
-            await until(lambda: a.heard.messages and b.heard.messages, "messages")
-            assert b.heard.messages[0][1]["body"] == body
-        finally:
-            await a.close()
-            await b.close()
-
-    run(scenario())
+async def test_two_hosts_meet_by_certificate(certificates: dict[str, MutualTls]) -> None:
+    a = make("a", auth=certificates["a"], listen="0.0.0.0:0")
+    b = make("b", auth=certificates["b"])
+    await a.start()
+    await b.start()
+    try:
+        port = (a.address or "").rpartition(":")[2]
+        a.add_peer("b", b.address or "")
+        b.add_peer("a", f"localhost:{port}")
+        await until(lambda: a.is_up("b") and b.is_up("a"), "both links")
+        body = bytes(3_000_000)
+        assert a.send("b", {"body": body}, Lane.BULK)
+        assert b.send("a", {"n": 1})
+        await until(lambda: a.heard.messages and b.heard.messages, "messages")
+        assert b.heard.messages[0][1]["body"] == body
+    finally:
+        await a.close()
+        await b.close()
 
 
 async def refused(left: TestMesh, right: TestMesh, expected: str) -> None:
@@ -116,57 +115,51 @@ def test_tls_to_a_plaintext_port_is_refused(certificates: dict[str, MutualTls]) 
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_a_client_without_a_certificate_and_one_of_old_tls_are_refused(
+async def test_a_client_without_a_certificate_and_one_of_old_tls_are_refused(
     certificates: dict[str, MutualTls],
 ) -> None:
-    async def scenario() -> None:
-        a = make("a", auth=certificates["a"])
-        async with cluster(a):
-            host, _, port = (a.address or "").rpartition(":")
-            bare = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            bare.check_hostname = False
-            bare.verify_mode = ssl.CERT_NONE
-            old = client_context(certificates["b"])
-            old.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
-            old.maximum_version = ssl.TLSVersion.TLSv1_1  # deprecated, which is the point
-            for context in (bare, old):
-                with pytest.raises((OSError, asyncio.IncompleteReadError)):
-                    reader, writer = await asyncio.open_connection(host, int(port), ssl=context)
-                    try:
-                        await reader.readexactly(1)
-                    finally:
-                        writer.transport.abort()
-            await until(lambda: not a.statistics()["strangers"], "the strangers are gone")
-            refusals: Any = a.statistics()["refused"]
-            assert refusals["authentication"] >= 2
-
-    run(scenario())
-
-
-def test_silent_clients_are_cut_off_during_the_tls_handshake(
-    certificates: dict[str, MutualTls],
-) -> None:
-    async def scenario() -> None:
-        limits = WireLimits(unauthenticated_connections_max=8, handshake_deadline_s=0.3)
-        a = make("a", auth=certificates["a"], limits=limits)
-        async with cluster(a):
-            host, _, port = (a.address or "").rpartition(":")
-            streams = [await asyncio.open_connection(host, int(port)) for _ in range(40)]
-
-            def strangers() -> Any:
-                return a.statistics()["strangers"]
-
-            await until(lambda: a.statistics()["evicted"] == 32, "the oldest are evicted")
-            assert strangers() <= 8
-            await until(lambda: strangers() == 0, "the deadline ends the rest")
-            for reader, writer in streams:
-                with pytest.raises((OSError, asyncio.IncompleteReadError)):
+    a = make("a", auth=certificates["a"])
+    async with cluster(a):
+        host, _, port = (a.address or "").rpartition(":")
+        bare = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        bare.check_hostname = False
+        bare.verify_mode = ssl.CERT_NONE
+        old = client_context(certificates["b"])
+        old.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
+        old.maximum_version = ssl.TLSVersion.TLSv1_1  # deprecated, which is the point
+        for context in (bare, old):
+            with pytest.raises((OSError, asyncio.IncompleteReadError)):
+                reader, writer = await asyncio.open_connection(host, int(port), ssl=context)
+                try:
                     await reader.readexactly(1)
-                writer.transport.abort()
-            listener: Any = a._listener
-            await until(lambda: not listener._tasks, "no handshake is left open")
+                finally:
+                    writer.transport.abort()
+        await until(lambda: not a.statistics()["strangers"], "the strangers are gone")
+        refusals: Any = a.statistics()["refused"]
+        assert refusals["authentication"] >= 2
 
-    run(scenario())
+
+async def test_silent_clients_are_cut_off_during_the_tls_handshake(
+    certificates: dict[str, MutualTls],
+) -> None:
+    limits = WireLimits(unauthenticated_connections_max=8, handshake_deadline_s=0.3)
+    a = make("a", auth=certificates["a"], limits=limits)
+    async with cluster(a):
+        host, _, port = (a.address or "").rpartition(":")
+        streams = [await asyncio.open_connection(host, int(port)) for _ in range(40)]
+
+        def strangers() -> Any:
+            return a.statistics()["strangers"]
+
+        await until(lambda: a.statistics()["evicted"] == 32, "the oldest are evicted")
+        assert strangers() <= 8
+        await until(lambda: strangers() == 0, "the deadline ends the rest")
+        for reader, writer in streams:
+            with pytest.raises((OSError, asyncio.IncompleteReadError)):
+                await reader.readexactly(1)
+            writer.transport.abort()
+        listener: Any = a._listener
+        await until(lambda: not listener._tasks, "no handshake is left open")
 
 
 def test_tls_files_that_do_not_fit_are_said(certificates: dict[str, MutualTls]) -> None:

@@ -153,12 +153,12 @@ async def test_silent_connections_keep_nobody_out(caplog: pytest.LogCaptureFixtu
             writer.close()
 
 
-def test_watches_leave_room_for_others() -> None:
-    async def watch(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        watching = [await http.get(f"{url}/v1/watch") for _ in range(4)]
-        assert [one.status for one in watching] == [200, 200, 200, 503]
-        assert (await http.get(f"{url}/livez")).status == 200
-        for one in watching:
-            one.close()
-
-    run(watch, admin_connections_max=4)
+@pytest.mark.runner(run=run, admin_connections_max=4)
+async def test_watches_leave_room_for_others(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    watching = [await http.get(f"{url}/v1/watch") for _ in range(4)]
+    assert [one.status for one in watching] == [200, 200, 200, 503]
+    assert (await http.get(f"{url}/livez")).status == 200
+    for one in watching:
+        one.close()

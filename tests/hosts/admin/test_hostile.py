@@ -6,6 +6,7 @@ import asyncio
 import random
 
 import aiohttp
+import pytest
 
 from quorate import Host
 from tests.hosts.admin.served import (
@@ -58,16 +59,16 @@ async def status_of(address: str, raw: bytes) -> int | None:
         writer.close()
 
 
-def test_hostile_requests_are_refused_and_change_nothing() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        address = url.removeprefix("http://")
-        for raw in HOSTILE:
-            status = await status_of(address, raw)
-            assert status is None or 200 <= status < 500, (status, raw[:80])
-        assert await contents(host) == {}
-        assert (await http.get(f"{url}/v1/cluster")).status == 200
-
-    run(scenario)
+@pytest.mark.runner(run=run)
+async def test_hostile_requests_are_refused_and_change_nothing(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    address = url.removeprefix("http://")
+    for raw in HOSTILE:
+        status = await status_of(address, raw)
+        assert status is None or 200 <= status < 500, (status, raw[:80])
+    assert await contents(host) == {}
+    assert (await http.get(f"{url}/v1/cluster")).status == 200
 
 
 def test_mutated_requests_never_hit_an_unexpected_error() -> None:

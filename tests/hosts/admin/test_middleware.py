@@ -25,6 +25,8 @@ from tests.hosts.admin.served import (
     spy,
 )
 
+pytestmark = pytest.mark.runner(run=run)
+
 TOKEN = "a-token-of-enough-letters"
 
 
@@ -46,62 +48,60 @@ def test_a_bad_address_says_what_it_should_look_like() -> None:
             asyncio.run(start(admin=address))
 
 
-def test_an_address_in_use_says_so() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        with pytest.raises(ConfigError, match="cannot be used"):
-            await start(admin=host.admin_address)
-
-    run(scenario)
-
-
-def test_the_token_opens_everything_and_probes_need_none() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        for headers in ({}, {"Authorization": "Bearer wrong"}, {"Authorization": TOKEN}):
-            for path in ("/v1/cluster", "/metrics", "/v1/kv/k", "/nowhere"):
-                async with http.get(url + path, headers=headers) as answer:
-                    assert answer.status == 401, path
-                    assert answer.headers["WWW-Authenticate"] == "Bearer"
-        assert (await http.get(f"{url}/livez")).status == 200
-        assert (await http.get(f"{url}/readyz")).status == 200
-        right = {"Authorization": f"Bearer {TOKEN}"}
-        assert (await http.get(f"{url}/v1/cluster", headers=right)).status == 200
-
-    run(scenario, admin_token=TOKEN)
+async def test_an_address_in_use_says_so(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    with pytest.raises(ConfigError, match="cannot be used"):
+        await start(admin=host.admin_address)
 
 
-def test_the_scheme_is_read_in_any_case_and_a_token_that_is_no_text_is_a_wrong_one() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        given = {
-            f"bearer {TOKEN}".encode(): 200,
-            f"BEARER  {TOKEN} ".encode(): 200,
-            f"Basic {TOKEN}".encode(): 401,
-            f"Bearer{TOKEN}".encode(): 401,
-            b"Bearer \xe9": 401,
-            f"Bearer {TOKEN}é".encode(): 401,
-            b"Bearer ": 401,
-        }
-        reader, writer = await asyncio.open_connection(*url.removeprefix("http://").split(":"))
-        for header, status in given.items():
-            request = b"GET /v1/locks HTTP/1.1\r\nHost: a\r\nAuthorization: " + header
-            writer.write(request + b"\r\n\r\n")
-            assert int((await reader.readline()).split()[1]) == status, header
-            await reader.readuntil(b"}\n")
-        writer.close()
-
-    run(scenario, admin_token=TOKEN)
+@pytest.mark.runner(run=run, admin_token=TOKEN)
+async def test_the_token_opens_everything_and_probes_need_none(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    for headers in ({}, {"Authorization": "Bearer wrong"}, {"Authorization": TOKEN}):
+        for path in ("/v1/cluster", "/metrics", "/v1/kv/k", "/nowhere"):
+            async with http.get(url + path, headers=headers) as answer:
+                assert answer.status == 401, path
+                assert answer.headers["WWW-Authenticate"] == "Bearer"
+    assert (await http.get(f"{url}/livez")).status == 200
+    assert (await http.get(f"{url}/readyz")).status == 200
+    right = {"Authorization": f"Bearer {TOKEN}"}
+    assert (await http.get(f"{url}/v1/cluster", headers=right)).status == 200
 
 
-def test_a_browser_page_of_elsewhere_cannot_reach_a_host_on_loopback() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        calls = record_calls(host)
-        foreign = {"Origin": "http://example.test"}
-        async with http.post(f"{url}/v1/leader:transfer", headers=foreign) as answer:
-            assert answer.status == 403
-        async with http.get(f"{url}/v1/cluster", headers={"Host": "example.test"}) as answer:
-            assert answer.status == 403
-        assert calls == []
+@pytest.mark.runner(run=run, admin_token=TOKEN)
+async def test_the_scheme_is_read_in_any_case_and_a_token_that_is_no_text_is_a_wrong_one(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    given = {
+        f"bearer {TOKEN}".encode(): 200,
+        f"BEARER  {TOKEN} ".encode(): 200,
+        f"Basic {TOKEN}".encode(): 401,
+        f"Bearer{TOKEN}".encode(): 401,
+        b"Bearer \xe9": 401,
+        f"Bearer {TOKEN}é".encode(): 401,
+        b"Bearer ": 401,
+    }
+    reader, writer = await asyncio.open_connection(*url.removeprefix("http://").split(":"))
+    for header, status in given.items():
+        request = b"GET /v1/locks HTTP/1.1\r\nHost: a\r\nAuthorization: " + header
+        writer.write(request + b"\r\n\r\n")
+        assert int((await reader.readline()).split()[1]) == status, header
+        await reader.readuntil(b"}\n")
+    writer.close()
 
-    run(scenario)
+
+async def test_a_browser_page_of_elsewhere_cannot_reach_a_host_on_loopback(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    calls = record_calls(host)
+    foreign = {"Origin": "http://example.test"}
+    async with http.post(f"{url}/v1/leader:transfer", headers=foreign) as answer:
+        assert answer.status == 403
+    async with http.get(f"{url}/v1/cluster", headers={"Host": "example.test"}) as answer:
+        assert answer.status == 403
+    assert calls == []
 
 
 def test_a_host_header_is_read_without_trusting_it() -> None:
@@ -111,68 +111,64 @@ def test_a_host_header_is_read_without_trusting_it() -> None:
         assert not is_loopback(without_port(text)), text
 
 
-def test_an_error_says_its_outcome_and_where_to_try_next() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        await announce(host, "b", "127.0.0.1:7502")
-        override_status(host, leader="b")
-        put = spy(host.kv, "put", side_effect=NoQuorum("2 of 3 are away"))
-        async with http.put(f"{url}/v1/kv/k", json=1) as answer:
-            assert answer.status == 503
-            assert answer.headers["Retry-After"] == "1"
-            body = await answer.json()
-        assert body["outcome"] == "not_applied"
-        assert body["leader"] == {"host": "b", "admin": "127.0.0.1:7502"}
-        put.side_effect = Unavailable("not a voter yet", outcome="applied")
-        async with http.put(f"{url}/v1/kv/k", json=1) as answer:
-            assert answer.status == 504
-            assert (await answer.json())["outcome"] == "applied"
-        override_status(host, leader=None)
-        put.side_effect = OutcomeUnknown("no answer", leader="c")
-        async with http.put(f"{url}/v1/kv/k", json=1) as answer:
-            assert answer.status == 504
-            body = await answer.json()
-        assert body["outcome"] == "unknown"
-        assert body["leader"] == {"host": "c"}
-
-    run(scenario)
-
-
-def test_a_host_that_never_answers_does_not_hold_its_caller() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        spy(host.kv, "put", side_effect=hang)
-        spy(host.kv, "get_record", side_effect=hang)
-        async with http.put(f"{url}/v1/kv/k?timeout=0.05", json=1) as answer:
-            assert answer.status == 504
-            assert (await answer.json())["outcome"] == "unknown"
-        async with http.get(f"{url}/v1/kv/k?timeout=0.05") as answer:
-            assert answer.status == 504
-            assert (await answer.json())["outcome"] == "not_applied"
-
-    run(scenario)
+async def test_an_error_says_its_outcome_and_where_to_try_next(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    await announce(host, "b", "127.0.0.1:7502")
+    override_status(host, leader="b")
+    put = spy(host.kv, "put", side_effect=NoQuorum("2 of 3 are away"))
+    async with http.put(f"{url}/v1/kv/k", json=1) as answer:
+        assert answer.status == 503
+        assert answer.headers["Retry-After"] == "1"
+        body = await answer.json()
+    assert body["outcome"] == "not_applied"
+    assert body["leader"] == {"host": "b", "admin": "127.0.0.1:7502"}
+    put.side_effect = Unavailable("not a voter yet", outcome="applied")
+    async with http.put(f"{url}/v1/kv/k", json=1) as answer:
+        assert answer.status == 504
+        assert (await answer.json())["outcome"] == "applied"
+    override_status(host, leader=None)
+    put.side_effect = OutcomeUnknown("no answer", leader="c")
+    async with http.put(f"{url}/v1/kv/k", json=1) as answer:
+        assert answer.status == 504
+        body = await answer.json()
+    assert body["outcome"] == "unknown"
+    assert body["leader"] == {"host": "c"}
 
 
-def test_an_unexpected_error_tells_no_secrets_and_does_not_claim_to_know() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        spy(host.kv, "put", side_effect=RuntimeError("secret"))
-        async with http.put(f"{url}/v1/kv/k", json=1) as answer:
-            assert answer.status == 500
-            body = await answer.json()
-        assert body["outcome"] == "unknown"
-        assert "secret" not in str(body)
+async def test_a_host_that_never_answers_does_not_hold_its_caller(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    spy(host.kv, "put", side_effect=hang)
+    spy(host.kv, "get_record", side_effect=hang)
+    async with http.put(f"{url}/v1/kv/k?timeout=0.05", json=1) as answer:
+        assert answer.status == 504
+        assert (await answer.json())["outcome"] == "unknown"
+    async with http.get(f"{url}/v1/kv/k?timeout=0.05") as answer:
+        assert answer.status == 504
+        assert (await answer.json())["outcome"] == "not_applied"
 
-    run(scenario)
+
+async def test_an_unexpected_error_tells_no_secrets_and_does_not_claim_to_know(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    spy(host.kv, "put", side_effect=RuntimeError("secret"))
+    async with http.put(f"{url}/v1/kv/k", json=1) as answer:
+        assert answer.status == 500
+        body = await answer.json()
+    assert body["outcome"] == "unknown"
+    assert "secret" not in str(body)
 
 
-def test_unknown_places_and_methods_are_problems_too() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        async with http.get(f"{url}/v2/x") as answer:
-            assert answer.status == 404
-            assert answer.content_type == "application/problem+json"
-        async with http.post(f"{url}/v1/cluster") as answer:
-            assert answer.status == 405
-            assert "GET" in answer.headers["Allow"]
-
-    run(scenario)
+async def test_unknown_places_and_methods_are_problems_too(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    async with http.get(f"{url}/v2/x") as answer:
+        assert answer.status == 404
+        assert answer.content_type == "application/problem+json"
+    async with http.post(f"{url}/v1/cluster") as answer:
+        assert answer.status == 405
+        assert "GET" in answer.headers["Allow"]
 
 
 def test_every_error_has_a_status_and_keeps_its_outcome() -> None:
@@ -190,19 +186,18 @@ def test_every_error_has_a_status_and_keeps_its_outcome() -> None:
     assert problem(errors.RunStarted("it goes on", run="r-2"))["run"] == "r-2"
 
 
-def test_the_page_describes_exactly_what_is_served() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        page = await (await http.get(f"{url}/v1/openapi.json")).json()
-        described = {
-            (method.upper(), path) for path, methods in page["paths"].items() for method in methods
-        }
-        assert described == {(o.method, o.path.replace("+}", "}")) for o in OPERATIONS}
-        identifiers = [m["operationId"] for p in page["paths"].values() for m in p.values()]
-        assert len(set(identifiers)) == len(identifiers)
-        for path, methods in page["paths"].items():
-            for described_method in methods.values():
-                named = {p["name"] for p in described_method["parameters"] if p["in"] == "path"}
-                assert all(f"{{{name}}}" in path for name in named)
-                assert path.count("{") == len(named)
-
-    run(scenario)
+async def test_the_page_describes_exactly_what_is_served(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    page = await (await http.get(f"{url}/v1/openapi.json")).json()
+    described = {
+        (method.upper(), path) for path, methods in page["paths"].items() for method in methods
+    }
+    assert described == {(o.method, o.path.replace("+}", "}")) for o in OPERATIONS}
+    identifiers = [m["operationId"] for p in page["paths"].values() for m in p.values()]
+    assert len(set(identifiers)) == len(identifiers)
+    for path, methods in page["paths"].items():
+        for described_method in methods.values():
+            named = {p["name"] for p in described_method["parameters"] if p["in"] == "path"}
+            assert all(f"{{{name}}}" in path for name in named)
+            assert path.count("{") == len(named)

@@ -6,6 +6,7 @@ import json
 from typing import Any
 
 import aiohttp
+import pytest
 from jsonschema import Draft202012Validator
 
 import quorate
@@ -167,19 +168,19 @@ async def test_every_operation_answers_as_the_page_says() -> None:
     assert there - ask.asked == NEED_OTHERS
 
 
-def test_so_do_those_about_other_members() -> None:
-    async def tour(host: quorate.Host, http: aiohttp.ClientSession, url: str) -> None:
-        ask = Tour(http, url)
-        async with served("x", join=True) as other:
-            await ask("POST /v1/members", {"id": "x", "address": other.address, "role": "learner"})
-            await ask("POST /v1/members/{member}/promote")
-            await ask("PUT /v1/members/{member}/address", {"address": other.address})
-            await ask("POST /v1/leader:transfer", {})
-            await ask("POST /v1/upgrade:finalize")
-            await ask("DELETE /v1/members/{member}")
-        assert (ask.asked, ask.wrong) == (NEED_OTHERS, [])
-
-    run(tour)
+@pytest.mark.runner(run=run)
+async def test_so_do_those_about_other_members(
+    host: quorate.Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    ask = Tour(http, url)
+    async with served("x", join=True) as other:
+        await ask("POST /v1/members", {"id": "x", "address": other.address, "role": "learner"})
+        await ask("POST /v1/members/{member}/promote")
+        await ask("PUT /v1/members/{member}/address", {"address": other.address})
+        await ask("POST /v1/leader:transfer", {})
+        await ask("POST /v1/upgrade:finalize")
+        await ask("DELETE /v1/members/{member}")
+    assert (ask.asked, ask.wrong) == (NEED_OTHERS, [])
 
 
 def test_every_answer_has_a_shape() -> None:

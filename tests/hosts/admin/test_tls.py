@@ -92,24 +92,22 @@ def test_the_token_never_follows_a_leader_into_clear_text(files: MutualTls) -> N
     over_https(files, scenario)
 
 
-def test_a_host_tells_the_others_that_its_api_speaks_https(
+@pytest.mark.runner(run=run_real)
+async def test_a_host_tells_the_others_that_its_api_speaks_https(
     files: MutualTls, tmp_path: Path
 ) -> None:
-    async def scenario() -> None:
-        tls = TlsFiles(str(files.cert), str(files.key))
-        settings = {"admin": "localhost:0", "admin_token": TOKEN, "admin_tls": tls, **FAST}
-        async with Host("a", data=tmp_path / "a", **settings) as host:
-            address = host.admin_address
-            assert address is not None
-            async for change in host.kv.namespace(ADMIN_NAMESPACE, reserved=True).watch(
-                "a", from_revision=1
-            ):
-                assert (change.key, change.value) == ("a", address)
-                break
-            async with AdminClient(address, TOKEN, 30, str(files.ca)) as client:
-                assert (await client.ask("GET", "/v1/cluster"))["leader_admin"] == address
-
-    run_real(scenario())
+    tls = TlsFiles(str(files.cert), str(files.key))
+    settings = {"admin": "localhost:0", "admin_token": TOKEN, "admin_tls": tls, **FAST}
+    async with Host("a", data=tmp_path / "a", **settings) as host:
+        address = host.admin_address
+        assert address is not None
+        async for change in host.kv.namespace(ADMIN_NAMESPACE, reserved=True).watch(
+            "a", from_revision=1
+        ):
+            assert (change.key, change.value) == ("a", address)
+            break
+        async with AdminClient(address, TOKEN, 30, str(files.ca)) as client:
+            assert (await client.ask("GET", "/v1/cluster"))["leader_admin"] == address
 
 
 @pytest.mark.parametrize(

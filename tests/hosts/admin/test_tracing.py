@@ -28,29 +28,27 @@ def named(answer):
     return {name: answer.headers[name] for name in HEADERS if name in answer.headers}
 
 
-def test_each_request_of_a_connection_has_its_own():
+@pytest.mark.runner(run=run_real)
+async def test_each_request_of_a_connection_has_its_own():
     wrong = {"traceparent": "00-0-0-0", "tracestate": "a=1", "X-Correlation-ID": "x" * 129}
     twice = [("traceparent", HEADERS["traceparent"])] * 2
 
-    async def scenario():
-        async with served() as (host, http):
-            for sent, wanted in ((HEADERS, HEADERS), ({}, {}), (wrong, {}), (twice, {})):
-                async with http.post(CALL, json={"method": "headers"}, headers=sent) as answer:
-                    assert (await answer.json())["answer"] == named(answer) == wanted
-            async with http.post(CALL, json={}, headers=HEADERS) as answer:
-                assert (answer.status, named(answer)) == (400, HEADERS)
-            events = {**HEADERS, "Accept": "text/event-stream"}
-            async with http.post(CALL, json={"method": "pieces"}, headers=events) as answer:
-                assert "event: end" in await answer.text() and named(answer) == HEADERS
-            assert had("stream") == [("order-7", TRACE, None)]
-            async with http.get("/metrics") as answer:
-                line = 'quorate_method_seconds_count{class="witness",host="a",method="headers"} 4'
-                assert line in await answer.text()
-            with an_order():
-                await host.agents.get("one").options(timeout=60).block()
-            assert had("blocking") == [ORDER], "in a real thread"
-
-    run_real(scenario())
+    async with served() as (host, http):
+        for sent, wanted in ((HEADERS, HEADERS), ({}, {}), (wrong, {}), (twice, {})):
+            async with http.post(CALL, json={"method": "headers"}, headers=sent) as answer:
+                assert (await answer.json())["answer"] == named(answer) == wanted
+        async with http.post(CALL, json={}, headers=HEADERS) as answer:
+            assert (answer.status, named(answer)) == (400, HEADERS)
+        events = {**HEADERS, "Accept": "text/event-stream"}
+        async with http.post(CALL, json={"method": "pieces"}, headers=events) as answer:
+            assert "event: end" in await answer.text() and named(answer) == HEADERS
+        assert had("stream") == [("order-7", TRACE, None)]
+        async with http.get("/metrics") as answer:
+            line = 'quorate_method_seconds_count{class="witness",host="a",method="headers"} 4'
+            assert line in await answer.text()
+        with an_order():
+            await host.agents.get("one").options(timeout=60).block()
+        assert had("blocking") == [ORDER], "in a real thread"
 
 
 def test_each_call_of_a_client_has_its_own():

@@ -19,6 +19,8 @@ from quorate.hosts.model.classes import Base, Classes
 from tests.hosts.agents.conftest import World
 from tests.scenarios import run_real
 
+pytestmark = pytest.mark.runner(run=run_real)
+
 GATES: dict[str, threading.Event] = {}
 """What bodies wait for, by name."""
 
@@ -64,48 +66,43 @@ class Ocr(quorate.Agent):
                 raise SystemExit(how)
 
 
-def test_a_body_has_its_arguments_and_attributes_and_the_state_is_for_the_loop(
+@pytest.mark.runner(fixture="world")
+async def test_a_body_has_its_arguments_and_attributes_and_the_state_is_for_the_loop(
     world: World,
 ) -> None:
     """In virtual time, where bodies run on the loop."""
 
-    async def scenario() -> None:
-        a = world.hosts[0].agents
-        a.register(Ocr)
-        ocr = await a.start(Ocr, world.name(), hints={"host": "a"})
-        assert (await ocr.read("tea"))[0] == "TEA"
-        assert await ocr.read_and_keep("two") == "TWO"
-
-    world.run(scenario())
+    a = world.hosts[0].agents
+    a.register(Ocr)
+    ocr = await a.start(Ocr, world.name(), hints={"host": "a"})
+    assert (await ocr.read("tea"))[0] == "TEA"
+    assert await ocr.read_and_keep("two") == "TWO"
 
 
-def test_a_blocked_method_holds_up_its_pool_and_nothing_else() -> None:
-    async def scenario() -> None:
-        async with quorate.Cluster.local(1) as cluster:
-            a = cluster.hosts["a"].agents
-            one = await a.start(Ocr, "one")
-            GATES["g"] = threading.Event()
-            held = [one.ask.peek("g") for _ in range(3)]
-            other = await a.start(Ocr, "two")
-            for how in ("state", "remind", "stop", "agents"):
-                with pytest.raises(UsageError, match="only on the event loop"):
-                    await other.misuse(how)
-            with pytest.raises(AgentError, match="SystemExit: 3"):
-                await other.misuse("3")
-            statistics = cluster.hosts["a"].runtime.agents.statistics()["pools"]
-            assert {**statistics["gpu"], "runs_total": 0} == {
-                "running": 2,
-                "waiting": 1,
-                "concurrency": 2,
-                "runs_total": 0,
-                "refused_total": 0,
-            }
-            GATES["g"].set()
-            assert await asyncio.gather(*(one.future for one in held)) == [0, 0, 0]
-            text, thread = await other.read("tea")
-            assert text == "TEA" and thread.startswith("quorate pool gpu")
-
-    run_real(scenario())
+async def test_a_blocked_method_holds_up_its_pool_and_nothing_else() -> None:
+    async with quorate.Cluster.local(1) as cluster:
+        a = cluster.hosts["a"].agents
+        one = await a.start(Ocr, "one")
+        GATES["g"] = threading.Event()
+        held = [one.ask.peek("g") for _ in range(3)]
+        other = await a.start(Ocr, "two")
+        for how in ("state", "remind", "stop", "agents"):
+            with pytest.raises(UsageError, match="only on the event loop"):
+                await other.misuse(how)
+        with pytest.raises(AgentError, match="SystemExit: 3"):
+            await other.misuse("3")
+        statistics = cluster.hosts["a"].runtime.agents.statistics()["pools"]
+        assert {**statistics["gpu"], "runs_total": 0} == {
+            "running": 2,
+            "waiting": 1,
+            "concurrency": 2,
+            "runs_total": 0,
+            "refused_total": 0,
+        }
+        GATES["g"].set()
+        assert await asyncio.gather(*(one.future for one in held)) == [0, 0, 0]
+        text, thread = await other.read("tea")
+        assert text == "TEA" and thread.startswith("quorate pool gpu")
 
 
 async def rounds() -> None:
@@ -119,50 +116,44 @@ class User:
         self.alive = True
 
 
-def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_not() -> None:
-    async def scenario() -> None:
-        pools = Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True)
-        for stays in (True, False):
-            gate, user = threading.Event(), User()
-            turn = asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
-            later = asyncio.create_task(pools.run(PoolOptions("p", None), list, user))
-            await rounds()
-            user.alive = stays
-            later.cancel()
-            turn.cancel()
-            await asyncio.wait((later,))
-            await rounds()
-            assert turn.done() is not stays
-            gate.set()
-            with pytest.raises(asyncio.CancelledError):
-                await turn
-            assert await pools.run(PoolOptions("p", None), lambda: 7, user) == 7
-        pools.stop()
-
-    run_real(scenario())
-
-
-def test_a_queue_has_an_end() -> None:
-    async def scenario() -> None:
-        pools, user = (
-            Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True),
-            User(),
-        )
-        gate = threading.Event()
-
-        def run() -> asyncio.Task[Any]:
-            return asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
-
-        asks = [run() for _ in range(WAITING_CALLS_MAX + 1)]
-        await asyncio.sleep(0)
-        with pytest.raises(Overloaded, match="pool 'p'"):
-            await run()
-        assert pools.lines.refused == pools.statistics()["p"]["refused_total"] == 1
+async def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_not() -> None:
+    pools = Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True)
+    for stays in (True, False):
+        gate, user = threading.Event(), User()
+        turn = asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
+        later = asyncio.create_task(pools.run(PoolOptions("p", None), list, user))
+        await rounds()
+        user.alive = stays
+        later.cancel()
+        turn.cancel()
+        await asyncio.wait((later,))
+        await rounds()
+        assert turn.done() is not stays
         gate.set()
-        assert all(await asyncio.gather(*asks))
-        pools.stop()
+        with pytest.raises(asyncio.CancelledError):
+            await turn
+        assert await pools.run(PoolOptions("p", None), lambda: 7, user) == 7
+    pools.stop()
 
-    run_real(scenario())
+
+async def test_a_queue_has_an_end() -> None:
+    pools, user = (
+        Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True),
+        User(),
+    )
+    gate = threading.Event()
+
+    def run() -> asyncio.Task[Any]:
+        return asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
+
+    asks = [run() for _ in range(WAITING_CALLS_MAX + 1)]
+    await asyncio.sleep(0)
+    with pytest.raises(Overloaded, match="pool 'p'"):
+        await run()
+    assert pools.lines.refused == pools.statistics()["p"]["refused_total"] == 1
+    gate.set()
+    assert all(await asyncio.gather(*asks))
+    pools.stop()
 
 
 def test_mistakes_are_said_where_they_are_made() -> None:
@@ -186,8 +177,6 @@ def test_mistakes_are_said_where_they_are_made() -> None:
         classes.register(Greedy)
 
 
-def test_a_class_can_be_tried_without_a_host() -> None:
-    async def scenario() -> None:
-        assert (await Ocr().read("tea"))[0] == "TEA"
-
-    asyncio.run(scenario())
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_class_can_be_tried_without_a_host() -> None:
+    assert (await Ocr().read("tea"))[0] == "TEA"

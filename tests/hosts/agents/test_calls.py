@@ -21,6 +21,8 @@ from quorate.hosts.model.context import AgentSettings
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Circle, Patient, Scribe, Shop, Small
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 
 async def start(world: World, cls: Any, at: str) -> Any:
     """(name, a proxy on the first host) of a new agent on host `at`."""
@@ -30,138 +32,115 @@ async def start(world: World, cls: Any, at: str) -> Any:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_messages_of_one_sender_come_in_order(world: World, at: str) -> None:
-    async def scenario() -> None:
-        _, scribe = await start(world, Scribe, at)
-        for number in range(300):
-            if number % 7:
-                scribe.tell.note(number)
-            else:
-                scribe.ask.note(number)
-        assert await scribe.read() == list(range(300))
-
-    world.run(scenario())
+async def test_messages_of_one_sender_come_in_order(world: World, at: str) -> None:
+    _, scribe = await start(world, Scribe, at)
+    for number in range(300):
+        if number % 7:
+            scribe.tell.note(number)
+        else:
+            scribe.ask.note(number)
+    assert await scribe.read() == list(range(300))
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_future_and_a_deadline(world: World, at: str) -> None:
-    async def scenario() -> None:
-        _, scribe = await start(world, Scribe, at)
-        pending = scribe.ask.hold()
-        assert not pending.done()
-        with pytest.raises(Timeout if at == "a" else OutcomeUnknown):
-            await scribe.options(timeout=0.05).note("behind the one that waits")
-        name = scribe.name
-        opener = world.hosts[2].agents.get(name)
-        opening = opener.ask.open()  # shared: it waits for the turn that holds the mailbox
-        assert not opening.done()
-        holder = next(
-            host.runtime.agents.here[name]
-            for host in world.hosts
-            if name in host.runtime.agents.here
-        )
-        await until(lambda: getattr(holder.agent, "gate", None))  # it may still be activating
-        if at == "b":  # the host it went to counts by itself, from when it came
-            await until(lambda: any(message.method == "note" for message in holder.queue))
-            note = next(message for message in holder.queue if message.method == "note")
-            await until(lambda: holder.host.now() > note.deadline)
-        holder.agent.gate.set()
-        assert await pending == "released"
-        await opening
-        lines = await scribe.read()
-        assert lines == [], "what nobody waited for any more was not begun"
-
-    world.run(scenario())
+async def test_a_future_and_a_deadline(world: World, at: str) -> None:
+    _, scribe = await start(world, Scribe, at)
+    pending = scribe.ask.hold()
+    assert not pending.done()
+    with pytest.raises(Timeout if at == "a" else OutcomeUnknown):
+        await scribe.options(timeout=0.05).note("behind the one that waits")
+    name = scribe.name
+    opener = world.hosts[2].agents.get(name)
+    opening = opener.ask.open()  # shared: it waits for the turn that holds the mailbox
+    assert not opening.done()
+    holder = next(
+        host.runtime.agents.here[name] for host in world.hosts if name in host.runtime.agents.here
+    )
+    await until(lambda: getattr(holder.agent, "gate", None))  # it may still be activating
+    if at == "b":  # the host it went to counts by itself, from when it came
+        await until(lambda: any(message.method == "note" for message in holder.queue))
+        note = next(message for message in holder.queue if message.method == "note")
+        await until(lambda: holder.host.now() > note.deadline)
+    holder.agent.gate.set()
+    assert await pending == "released"
+    await opening
+    lines = await scribe.read()
+    assert lines == [], "what nobody waited for any more was not begun"
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_so_many_questions_of_a_host_wait_at_once_and_no_more(
+async def test_so_many_questions_of_a_host_wait_at_once_and_no_more(
     world: World, at: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        _, scribe = await start(world, Scribe, at)
-        calls = world.hosts[0].runtime.agents.parts.calls
-        assert calls.asks_max == AgentSettings().calls_pending_max
-        assert calls.asks == 0, "those of other stories have ended"
-        monkeypatch.setattr(calls, "asks_max", 10)
-        asks = [scribe.ask.hold(), *(scribe.ask.note(number) for number in range(9))]
-        with pytest.raises(Overloaded, match="10 unanswered calls"):
-            scribe.ask.note("one too many")
-        with pytest.raises(Overloaded):
-            await scribe.note("one too many")
-        scribe.tell.note("nobody waits for a tell")
-        here = next(host.runtime.agents.here for host in world.hosts if host.id == at)
-        await until(lambda: scribe.name in here)
-        scribe_there: Any = here[scribe.name].agent
-        await until(lambda: getattr(scribe_there, "gate", None))  # it may still be activating
-        scribe_there.gate.set()
-        await asyncio.gather(*(ask.future for ask in asks))
-        assert calls.asks == 0
-        assert await scribe.read() == [*range(9), "nobody waits for a tell"]
-
-    world.run(scenario())
+    _, scribe = await start(world, Scribe, at)
+    calls = world.hosts[0].runtime.agents.parts.calls
+    assert calls.asks_max == AgentSettings().calls_pending_max
+    assert calls.asks == 0, "those of other stories have ended"
+    monkeypatch.setattr(calls, "asks_max", 10)
+    asks = [scribe.ask.hold(), *(scribe.ask.note(number) for number in range(9))]
+    with pytest.raises(Overloaded, match="10 unanswered calls"):
+        scribe.ask.note("one too many")
+    with pytest.raises(Overloaded):
+        await scribe.note("one too many")
+    scribe.tell.note("nobody waits for a tell")
+    here = next(host.runtime.agents.here for host in world.hosts if host.id == at)
+    await until(lambda: scribe.name in here)
+    scribe_there: Any = here[scribe.name].agent
+    await until(lambda: getattr(scribe_there, "gate", None))  # it may still be activating
+    scribe_there.gate.set()
+    await asyncio.gather(*(ask.future for ask in asks))
+    assert calls.asks == 0
+    assert await scribe.read() == [*range(9), "nobody waits for a tell"]
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_from(
+async def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_from(
     world: World, at: str
 ) -> None:
-    async def scenario() -> None:
-        _, scribe = await start(world, Scribe, at)
-        with pytest.raises(AgentError) as raised:
-            await scribe.raise_error("which page?")
-        error = raised.value
-        assert (error.type, error.text, error.outcome) == (
-            "LookupError",
-            "which page?",
-            "not_applied",
-        )
-        assert "raise_error" in error.traceback and "people.py" in error.traceback
-        with pytest.raises(UsageError, match="no method 'raed'; did you mean 'read'"):
-            await scribe.raed()
-        with pytest.raises(UsageError, match="the result cannot be encoded"):
-            await scribe.odd_answer()
-        with pytest.raises(AgentError, match="TypeError"):
-            await scribe.note()
-        with pytest.raises(UsageError, match="arguments cannot be encoded"):
-            await scribe.note(object())
-        assert await scribe.note("fine") == 1
-
-    world.run(scenario())
+    _, scribe = await start(world, Scribe, at)
+    with pytest.raises(AgentError) as raised:
+        await scribe.raise_error("which page?")
+    error = raised.value
+    assert (error.type, error.text, error.outcome) == (
+        "LookupError",
+        "which page?",
+        "not_applied",
+    )
+    assert "raise_error" in error.traceback and "people.py" in error.traceback
+    with pytest.raises(UsageError, match="no method 'raed'; did you mean 'read'"):
+        await scribe.raed()
+    with pytest.raises(UsageError, match="the result cannot be encoded"):
+        await scribe.odd_answer()
+    with pytest.raises(AgentError, match="TypeError"):
+        await scribe.note()
+    with pytest.raises(UsageError, match="arguments cannot be encoded"):
+        await scribe.note(object())
+    assert await scribe.note("fine") == 1
 
 
-def test_an_agent_knows_who_calls(world: World) -> None:
-    async def scenario() -> None:
-        _, first = await start(world, Scribe, "a")
-        name, _ = await start(world, Scribe, "b")
-        assert (await world.hosts[1].agents.get(name).who())[:2] == ["b", ""]
-        host, caller, epoch = await first.ask_of(name, "who")
-        assert (host, caller) == ("a", first.name) and epoch > 0
-
-    world.run(scenario())
+async def test_an_agent_knows_who_calls(world: World) -> None:
+    _, first = await start(world, Scribe, "a")
+    name, _ = await start(world, Scribe, "b")
+    assert (await world.hosts[1].agents.get(name).who())[:2] == ["b", ""]
+    host, caller, epoch = await first.ask_of(name, "who")
+    assert (host, caller) == ("a", first.name) and epoch > 0
 
 
-def test_shared_methods_overlap_and_others_do_not(world: World) -> None:
-    async def scenario() -> None:
-        _, scribe = await start(world, Scribe, "b")
-        overlapping = [scribe.ask.overlap() for _ in range(5)]
-        await scribe.open()  # a sixth one, while the five wait
-        assert [await one for one in overlapping] == ["overlapped"] * 5
-
-    world.run(scenario())
+async def test_shared_methods_overlap_and_others_do_not(world: World) -> None:
+    _, scribe = await start(world, Scribe, "b")
+    overlapping = [scribe.ask.overlap() for _ in range(5)]
+    await scribe.open()  # a sixth one, while the five wait
+    assert [await one for one in overlapping] == ["overlapped"] * 5
 
 
-def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: World) -> None:
-    async def scenario() -> None:
-        one, first = await start(world, Scribe, "a")
-        two, _ = await start(world, Scribe, "b")
-        assert await first.ask_of(two, "ask_of", one, "read") == []
-        with pytest.raises(CircularAsk, match=f"{one} > {two} > {one}"):
-            await first.ask_of(two, "ask_of", one, "note", "never")
-        with pytest.raises(CircularAsk):
-            await first.ask_of(one, "note", "never")
-
-    world.run(scenario())
+async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: World) -> None:
+    one, first = await start(world, Scribe, "a")
+    two, _ = await start(world, Scribe, "b")
+    assert await first.ask_of(two, "ask_of", one, "read") == []
+    with pytest.raises(CircularAsk, match=f"{one} > {two} > {one}"):
+        await first.ask_of(two, "ask_of", one, "note", "never")
+    with pytest.raises(CircularAsk):
+        await first.ask_of(one, "note", "never")
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
@@ -185,54 +164,45 @@ def test_agents_that_wait_for_each_other_are_found_and_one_is_told(world: World,
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: World, at: str) -> None:
-    async def scenario() -> None:
-        for cls in (Small, Patient):
-            _, small = await start(world, cls, at)
-            here = next(h for h in world.hosts if h.id == at).runtime.agents.here
-            running = small.ask.hold()
-            activation = None
-            while activation is None or activation.turn is None:
-                activation = here.get(small.name)
-                await asyncio.sleep(0)
-            asks = [small.ask.note(number) for number in range(4)]
-            await until(lambda activation=activation: len(activation.queue) >= 2)
-            if cls is Small:
-                await until(lambda asks=asks: sum(ask.done() for ask in asks) == 2)
-                for ask in asks[2:]:
-                    with pytest.raises(MailboxFull):
-                        await ask
-            activation.agent.gate.set()
-            await running
-            await asyncio.gather(*(ask.future for ask in asks), return_exceptions=True)
-            assert await small.read() == ([0, 1] if cls is Small else [0, 1, 2, 3])
-
-    world.run(scenario())
+async def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: World, at: str) -> None:
+    for cls in (Small, Patient):
+        _, small = await start(world, cls, at)
+        here = next(h for h in world.hosts if h.id == at).runtime.agents.here
+        running = small.ask.hold()
+        activation = None
+        while activation is None or activation.turn is None:
+            activation = here.get(small.name)
+            await asyncio.sleep(0)
+        asks = [small.ask.note(number) for number in range(4)]
+        await until(lambda activation=activation: len(activation.queue) >= 2)
+        if cls is Small:
+            await until(lambda asks=asks: sum(ask.done() for ask in asks) == 2)
+            for ask in asks[2:]:
+                with pytest.raises(MailboxFull):
+                    await ask
+        activation.agent.gate.set()
+        await running
+        await asyncio.gather(*(ask.future for ask in asks), return_exceptions=True)
+        assert await small.read() == ([0, 1] if cls is Small else [0, 1, 2, 3])
 
 
-def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: World) -> None:
-    async def scenario() -> None:
-        a, _, _ = world.hosts
-        name = world.name("nobody")
-        with pytest.raises(AgentNotFound):
-            await a.agents.get(name).note("hello")
-        a.agents.get(name).tell.note("hello")
-        await until(lambda: a.agents.dead_letters(name))
-        (letter,) = a.agents.dead_letters(name)
-        assert (letter.target, letter.method, letter.sender) == (name, "note", "host a")
-        assert "does not exist" in letter.why
-
-    world.run(scenario())
+async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: World) -> None:
+    a, _, _ = world.hosts
+    name = world.name("nobody")
+    with pytest.raises(AgentNotFound):
+        await a.agents.get(name).note("hello")
+    a.agents.get(name).tell.note("hello")
+    await until(lambda: a.agents.dead_letters(name))
+    (letter,) = a.agents.dead_letters(name)
+    assert (letter.target, letter.method, letter.sender) == (name, "note", "host a")
+    assert "does not exist" in letter.why
 
 
-def test_options_are_checked_where_they_are_given(world: World) -> None:
-    async def scenario() -> None:
-        proxy = world.hosts[0].agents.get("anybody")
-        for wrong in ({"timeout": 0}, {"consistency": "weak"}, {"delivery": "twice"}):
-            with pytest.raises(UsageError):
-                proxy.options(**wrong)
-        name, shop = await start(world, Shop, "b")
-        await shop.options(consistency="strong", timeout=5).write("note", "kept")
-        assert (await world.hosts[2].agents.get(name).report())["note"] == "kept"
-
-    world.run(scenario())
+async def test_options_are_checked_where_they_are_given(world: World) -> None:
+    proxy = world.hosts[0].agents.get("anybody")
+    for wrong in ({"timeout": 0}, {"consistency": "weak"}, {"delivery": "twice"}):
+        with pytest.raises(UsageError):
+            proxy.options(**wrong)
+    name, shop = await start(world, Shop, "b")
+    await shop.options(consistency="strong", timeout=5).write("note", "kept")
+    assert (await world.hosts[2].agents.get(name).report())["note"] == "kept"

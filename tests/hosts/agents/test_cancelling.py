@@ -13,6 +13,8 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Worker
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 
 async def start(world: World, at: str) -> tuple[Any, Any]:
     """(a proxy on the first host, the object) of a new worker on host `at`."""
@@ -26,179 +28,155 @@ async def start(world: World, at: str) -> tuple[Any, Any]:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("method", ["toil", "deaf", "watch"])
-def test_a_cancelled_call_is_stopped_and_rolled_back(world: World, at: str, method: str) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, at)
-        call = asyncio.create_task(getattr(worker.options(on_cancel="stop"), method)())
-        await until(lambda: there.lines)
-        call.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await call
-        activation = there._activation
-        assert activation.turn is None and not activation.shared_turns, "it has ended already"
-        assert not await worker.begun()
-
-    world.run(scenario())
+async def test_a_cancelled_call_is_stopped_and_rolled_back(
+    world: World, at: str, method: str
+) -> None:
+    worker, there = await start(world, at)
+    call = asyncio.create_task(getattr(worker.options(on_cancel="stop"), method)())
+    await until(lambda: there.lines)
+    call.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await call
+    activation = there._activation
+    assert activation.turn is None and not activation.shared_turns, "it has ended already"
+    assert not await worker.begun()
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_whoever_holds_its_answer_is_told_that_it_was_rolled_back(world: World, at: str) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, at)
-        pending = worker.ask.stoppable()
-        waiting = worker.options(on_cancel="stop").ask.toil()
-        await until(lambda: there.lines)
-        assert waiting.cancel()
-        with pytest.raises(Cancelled, match="not started"):
-            await waiting
-        assert pending.cancel()
-        with pytest.raises(Cancelled, match="rolled back"):
-            await pending
-        assert there.lines == ["begun", "stopped"]
-
-    world.run(scenario())
+async def test_whoever_holds_its_answer_is_told_that_it_was_rolled_back(
+    world: World, at: str
+) -> None:
+    worker, there = await start(world, at)
+    pending = worker.ask.stoppable()
+    waiting = worker.options(on_cancel="stop").ask.toil()
+    await until(lambda: there.lines)
+    assert waiting.cancel()
+    with pytest.raises(Cancelled, match="not started"):
+        await waiting
+    assert pending.cancel()
+    with pytest.raises(Cancelled, match="rolled back"):
+        await pending
+    assert there.lines == ["begun", "stopped"]
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("awaited", [True, False])
-def test_a_call_that_is_tried_again_stops_as_well(world: World, at: str, awaited: bool) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, at)
-        again = worker.options(on_cancel="stop", retry=3)
-        if awaited:
-            call = asyncio.create_task(again.toil())
-            await until(lambda: there.lines)
-            call.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await call
-        else:
-            pending = again.ask.toil()
-            await until(lambda: there.lines)
-            assert pending.cancel()
-            with pytest.raises(Cancelled):
-                await pending
-        assert there.lines == ["begun", "stopped"]
-        assert not await worker.begun()
-
-    world.run(scenario())
+async def test_a_call_that_is_tried_again_stops_as_well(
+    world: World, at: str, awaited: bool
+) -> None:
+    worker, there = await start(world, at)
+    again = worker.options(on_cancel="stop", retry=3)
+    if awaited:
+        call = asyncio.create_task(again.toil())
+        await until(lambda: there.lines)
+        call.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await call
+    else:
+        pending = again.ask.toil()
+        await until(lambda: there.lines)
+        assert pending.cancel()
+        with pytest.raises(Cancelled):
+            await pending
+    assert there.lines == ["begun", "stopped"]
+    assert not await worker.begun()
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_its_deadline_stops_it_too(world: World, at: str) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, at)
-        with pytest.raises(Cancelled, match=r"deadline passed; rolled back"):
-            await worker.options(timeout=0.2, on_cancel="stop").toil()
-        assert there.lines == ["begun", "stopped"]
-        assert not await worker.begun()
-
-    world.run(scenario())
+async def test_its_deadline_stops_it_too(world: World, at: str) -> None:
+    worker, there = await start(world, at)
+    with pytest.raises(Cancelled, match=r"deadline passed; rolled back"):
+        await worker.options(timeout=0.2, on_cancel="stop").toil()
+    assert there.lines == ["begun", "stopped"]
+    assert not await worker.begun()
 
 
 @pytest.mark.parametrize("method", ["toil", "ask_and_toil"])
-def test_what_it_asked_in_turn_is_stopped_as_well(world: World, method: str) -> None:
-    async def scenario() -> None:
-        first, one = await start(world, "b")
-        second, other = await start(world, "c")
-        pending = getattr(first.options(on_cancel="stop").ask, method)(second.name)
-        await until(lambda: one.lines and other.lines)
-        pending.cancel()
-        with pytest.raises(Cancelled):
-            await pending
-        await until(lambda: "stopped" in other.lines)
-        assert [await first.begun(), await second.begun()] == [False, False]
-
-    world.run(scenario())
+async def test_what_it_asked_in_turn_is_stopped_as_well(world: World, method: str) -> None:
+    first, one = await start(world, "b")
+    second, other = await start(world, "c")
+    pending = getattr(first.options(on_cancel="stop").ask, method)(second.name)
+    await until(lambda: one.lines and other.lines)
+    pending.cancel()
+    with pytest.raises(Cancelled):
+        await pending
+    await until(lambda: "stopped" in other.lines)
+    assert [await first.begun(), await second.begun()] == [False, False]
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize(("method", "how"), [("hold", None), ("pay", "stop")])
-def test_a_plain_call_and_one_that_finishes_go_on(
+async def test_a_plain_call_and_one_that_finishes_go_on(
     world: World, at: str, method: str, how: str | None
 ) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, at)
-        call = asyncio.create_task(getattr(worker.options(on_cancel=how), method)())
-        await until(lambda: there.gate)
-        activation = there._activation
-        turns = activation.turns
-        call.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await call
-        assert activation.turn is not None
-        there.gate.set()
-        await until(lambda: activation.turns > turns)
-
-    world.run(scenario())
+    worker, there = await start(world, at)
+    call = asyncio.create_task(getattr(worker.options(on_cancel=how), method)())
+    await until(lambda: there.gate)
+    activation = there._activation
+    turns = activation.turns
+    call.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await call
+    assert activation.turn is not None
+    there.gate.set()
+    await until(lambda: activation.turns > turns)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_method_says_how_long_it_takes(world: World, at: str) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, at)
-        pending = worker.ask.slow(30)
-        deadline = pending._message.deadline
-        assert deadline > there._activation.host.now() + 50, "also while it is on its way"
-        assert await pending == "done", "longer than calls and turns take by themselves"
-        with pytest.raises((OutcomeUnknown, Timeout)):
-            await worker.options(timeout=1).slow(3)
-        with pytest.raises((OutcomeUnknown, Timeout)):
-            await worker.quick()
-        assert await worker.read() == [], "its turn was ended"
-
-    world.run(scenario())
+async def test_a_method_says_how_long_it_takes(world: World, at: str) -> None:
+    worker, there = await start(world, at)
+    pending = worker.ask.slow(30)
+    deadline = pending._message.deadline
+    assert deadline > there._activation.host.now() + 50, "also while it is on its way"
+    assert await pending == "done", "longer than calls and turns take by themselves"
+    with pytest.raises((OutcomeUnknown, Timeout)):
+        await worker.options(timeout=1).slow(3)
+    with pytest.raises((OutcomeUnknown, Timeout)):
+        await worker.quick()
+    assert await worker.read() == [], "its turn was ended"
 
 
-def test_a_call_whose_asker_is_gone_is_stopped(world: World) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, "b")
-        pending = worker.ask.stoppable()
-        await until(lambda: there.lines)
-        a, b, _ = (host.runtime.agents for host in world.hosts)
-        b.parts.terms.on_peer_down("a")
-        with pytest.raises(OutcomeUnknown, match="cannot be reached"):
-            await pending
-        assert there.lines == ["begun", "stopped"]
-        assert not a.parts.calls.finder.pending
-
-    world.run(scenario())
+async def test_a_call_whose_asker_is_gone_is_stopped(world: World) -> None:
+    worker, there = await start(world, "b")
+    pending = worker.ask.stoppable()
+    await until(lambda: there.lines)
+    a, b, _ = (host.runtime.agents for host in world.hosts)
+    b.parts.terms.on_peer_down("a")
+    with pytest.raises(OutcomeUnknown, match="cannot be reached"):
+        await pending
+    assert there.lines == ["begun", "stopped"]
+    assert not a.parts.calls.finder.pending
 
 
-def test_a_call_is_stopped_where_its_agent_moved_to(world: World) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, "b")
-        opening = worker.ask.hold()
-        await until(lambda: there.gate)
-        pending = worker.ask.stoppable()
-        activation = there._activation
-        await until(lambda: activation.queue)
-        moving = asyncio.create_task(world.hosts[0].agents.move(worker.name, "c"))
-        await until(lambda: activation.paused)
-        there.gate.set()
-        await moving
-        assert await opening == "released"
-        here = world.hosts[2].runtime.agents.here
-        await until(lambda: worker.name in here)
-        await until(lambda: "begun" in getattr(here[worker.name].agent, "lines", ()))
-        assert pending.cancel()
-        with pytest.raises(Cancelled, match="rolled back"):
-            await pending
-
-    world.run(scenario())
+async def test_a_call_is_stopped_where_its_agent_moved_to(world: World) -> None:
+    worker, there = await start(world, "b")
+    opening = worker.ask.hold()
+    await until(lambda: there.gate)
+    pending = worker.ask.stoppable()
+    activation = there._activation
+    await until(lambda: activation.queue)
+    moving = asyncio.create_task(world.hosts[0].agents.move(worker.name, "c"))
+    await until(lambda: activation.paused)
+    there.gate.set()
+    await moving
+    assert await opening == "released"
+    here = world.hosts[2].runtime.agents.here
+    await until(lambda: worker.name in here)
+    await until(lambda: "begun" in getattr(here[worker.name].agent, "lines", ()))
+    assert pending.cancel()
+    with pytest.raises(Cancelled, match="rolled back"):
+        await pending
 
 
-def test_a_host_that_would_ignore_it_gets_no_such_call(
+async def test_a_host_that_would_ignore_it_gets_no_such_call(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        worker, there = await start(world, "b")
-        monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
-        with pytest.raises(NotCommitted, match="upgrade"):
-            await worker.options(on_cancel="stop").note("never")
-        assert await worker.note("plain") == 1
-        assert there.lines == ["plain"]
-
-    world.run(scenario())
+    worker, there = await start(world, "b")
+    monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
+    with pytest.raises(NotCommitted, match="upgrade"):
+        await worker.options(on_cancel="stop").note("never")
+    assert await worker.note("plain") == 1
+    assert there.lines == ["plain"]
 
 
 def test_what_makes_no_sense_is_refused() -> None:

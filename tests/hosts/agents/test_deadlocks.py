@@ -53,22 +53,20 @@ async def waiters(world: World, *at: str) -> list[Any]:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_circle_is_found_behind_a_full_mailbox(world: World, at: str) -> None:
-    async def scenario() -> None:
-        one, two, crowd = await waiters(world, "a", at, "b")
-        first = one.ask.ask_when_told(two.name, "answer")
-        others = [crowd.ask.ask_beside(one.name) for _ in range(200)]
-        await asyncio.sleep(0.5)  # tidy-ok: virtual time
-        second = two.ask.ask_now(one.name, "answer")
-        await asyncio.sleep(0.5)  # tidy-ok: virtual time
-        Waiter.told.set()
-        began = world.loop.time()
-        ends = await asyncio.gather(first, second, return_exceptions=True)
-        assert sorted(map(type, ends), key=str) == sorted([CircularAsk, str], key=str), ends
-        assert world.loop.time() - began < 2
-        assert await asyncio.gather(*others) == ["answer"] * 200
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_a_circle_is_found_behind_a_full_mailbox(world: World, at: str) -> None:
+    one, two, crowd = await waiters(world, "a", at, "b")
+    first = one.ask.ask_when_told(two.name, "answer")
+    others = [crowd.ask.ask_beside(one.name) for _ in range(200)]
+    await asyncio.sleep(0.5)  # tidy-ok: virtual time
+    second = two.ask.ask_now(one.name, "answer")
+    await asyncio.sleep(0.5)  # tidy-ok: virtual time
+    Waiter.told.set()
+    began = world.loop.time()
+    ends = await asyncio.gather(first, second, return_exceptions=True)
+    assert sorted(map(type, ends), key=str) == sorted([CircularAsk, str], key=str), ends
+    assert world.loop.time() - began < 2
+    assert await asyncio.gather(*others) == ["answer"] * 200
 
 
 def test_a_circle_of_very_many_is_found(world: World) -> None:
@@ -91,12 +89,10 @@ def test_a_circle_of_very_many_is_found(world: World) -> None:
     world.run(scenario())
 
 
-def test_who_is_answered_by_a_shared_method_waits_for_nobody(world: World) -> None:
-    async def scenario() -> None:
-        one, two = await waiters(world, "a", "b")
-        first = one.ask.ask_now(two.name, "answer_slowly")
-        await asyncio.sleep(0.3)  # tidy-ok: virtual time
-        second = two.ask.ask_now(one.name, "answer")
-        assert await asyncio.gather(first, second) == ["slowly", "answer"]
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_who_is_answered_by_a_shared_method_waits_for_nobody(world: World) -> None:
+    one, two = await waiters(world, "a", "b")
+    first = one.ask.ask_now(two.name, "answer_slowly")
+    await asyncio.sleep(0.3)  # tidy-ok: virtual time
+    second = two.ask.ask_now(one.name, "answer")
+    assert await asyncio.gather(first, second) == ["slowly", "answer"]

@@ -15,6 +15,8 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Clerk
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 
 async def start(world: World, at: str) -> Any:
     """A proxy on the first host of a new clerk on host `at`."""
@@ -31,40 +33,31 @@ async def taken(clerk: Any, count: int) -> list[Any]:
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-def test_what_is_told_arrives_in_order_over_moves(world: World, delivery: str) -> None:
-    async def scenario() -> None:
-        one, two = await start(world, "a"), await start(world, "b")
-        for turn in range(6):
-            await one.pass_on(delivery, two.name, *range(5 * turn, 5 * turn + 5))
-            await world.hosts[0].agents.move(two.name, "cab"[turn % 3])
-            if delivery == "exactly_once":  # otherwise the host that is left still has some of it
-                await world.hosts[0].agents.move(one.name, "bca"[turn % 3])
-        assert await taken(two, 30) == [[one.name, number] for number in range(30)]
-
-    world.run(scenario())
+async def test_what_is_told_arrives_in_order_over_moves(world: World, delivery: str) -> None:
+    one, two = await start(world, "a"), await start(world, "b")
+    for turn in range(6):
+        await one.pass_on(delivery, two.name, *range(5 * turn, 5 * turn + 5))
+        await world.hosts[0].agents.move(two.name, "cab"[turn % 3])
+        if delivery == "exactly_once":  # otherwise the host that is left still has some of it
+            await world.hosts[0].agents.move(one.name, "bca"[turn % 3])
+    assert await taken(two, 30) == [[one.name, number] for number in range(30)]
 
 
-def test_a_turn_that_is_rolled_back_told_nothing(world: World) -> None:
-    async def scenario() -> None:
-        one, two = await start(world, "a"), await start(world, "b")
-        with pytest.raises(AgentError, match="second thoughts"):
-            await one.pass_on("exactly_once", two.name, "never", fails=True)
-        await one.pass_on("exactly_once", two.name, "kept")
-        assert await taken(two, 1) == [[one.name, "kept"]]
-
-    world.run(scenario())
+async def test_a_turn_that_is_rolled_back_told_nothing(world: World) -> None:
+    one, two = await start(world, "a"), await start(world, "b")
+    with pytest.raises(AgentError, match="second thoughts"):
+        await one.pass_on("exactly_once", two.name, "never", fails=True)
+    await one.pass_on("exactly_once", two.name, "kept")
+    assert await taken(two, 1) == [[one.name, "kept"]]
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-def test_a_program_tells_too(world: World, delivery: Any) -> None:
-    async def scenario() -> None:
-        clerk = await start(world, "b")
-        for number in range(20):
-            clerk.options(delivery=delivery).tell.take(number)
-        assert await taken(clerk, 20) == [["", number] for number in range(20)]
-        assert await clerk.options(delivery=delivery).take("an answer") == 21
-
-    world.run(scenario())
+async def test_a_program_tells_too(world: World, delivery: Any) -> None:
+    clerk = await start(world, "b")
+    for number in range(20):
+        clerk.options(delivery=delivery).tell.take(number)
+    assert await taken(clerk, 20) == [["", number] for number in range(20)]
+    assert await clerk.options(delivery=delivery).take("an answer") == 21
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
@@ -89,34 +82,28 @@ def test_what_raises_too_often_is_a_dead_letter_that_can_be_sent_again(
     world.run(scenario())
 
 
-def test_who_does_not_live_yet_is_told_when_it_does(world: World) -> None:
-    async def scenario() -> None:
-        one, name = await start(world, "a"), world.name("later")
-        await one.pass_on("exactly_once", name, "hello", "again")
-        await asyncio.sleep(1)  # tidy-ok: virtual time
-        clerk = await world.hosts[1].agents.start(Clerk, name)
-        assert await taken(clerk, 2) == [[one.name, "hello"], [one.name, "again"]]
-        nobody = world.name("nobody")
-        await one.pass_on("exactly_once", nobody, "hello")
-        await asyncio.sleep(20)  # tidy-ok: virtual time
-
-    world.run(scenario())
+async def test_who_does_not_live_yet_is_told_when_it_does(world: World) -> None:
+    one, name = await start(world, "a"), world.name("later")
+    await one.pass_on("exactly_once", name, "hello", "again")
+    await asyncio.sleep(1)  # tidy-ok: virtual time
+    clerk = await world.hosts[1].agents.start(Clerk, name)
+    assert await taken(clerk, 2) == [[one.name, "hello"], [one.name, "again"]]
+    nobody = world.name("nobody")
+    await one.pass_on("exactly_once", nobody, "hello")
+    await asyncio.sleep(20)  # tidy-ok: virtual time
 
 
-def test_handled_messages_leave_nothing(world: World) -> None:
-    async def scenario() -> None:
-        one, two = await start(world, "a"), await start(world, "c")
-        for at in range(5):
-            await one.pass_on("exactly_once", two.name, *range(20 * at, 20 * at + 20))
-        await taken(two, 100)
-        machine = world.hosts[0].runtime.group.machine
-        while machine.kv_range(prefix=f"{two.name}*", ns=TOLD):  # noqa: ASYNC110 - as above
-            await asyncio.sleep(0.1)  # tidy-ok: virtual time
-
-    world.run(scenario())
+async def test_handled_messages_leave_nothing(world: World) -> None:
+    one, two = await start(world, "a"), await start(world, "c")
+    for at in range(5):
+        await one.pass_on("exactly_once", two.name, *range(20 * at, 20 * at + 20))
+    await taken(two, 100)
+    machine = world.hosts[0].runtime.group.machine
+    while machine.kv_range(prefix=f"{two.name}*", ns=TOLD):  # noqa: ASYNC110 - as above
+        await asyncio.sleep(0.1)  # tidy-ok: virtual time
 
 
-def test_a_message_does_not_pay_for_those_before_it(
+async def test_a_message_does_not_pay_for_those_before_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read: list[int] = []
@@ -127,30 +114,26 @@ def test_a_message_does_not_pay_for_those_before_it(
         read.append(len(rows))
         return rows
 
-    async def scenario() -> None:
-        one, two = await start(world, "a"), await start(world, "b")
-        monkeypatch.setattr(KvSpace, "range_prefix", counted)
-        for number in range(60):  # handled ones are deleted together, later
-            await one.pass_on("exactly_once", two.name, number)
-            await taken(two, number + 1)
-        assert sum(read) < 10 * 60
-
-    world.run(scenario())
+    one, two = await start(world, "a"), await start(world, "b")
+    monkeypatch.setattr(KvSpace, "range_prefix", counted)
+    for number in range(60):  # handled ones are deleted together, later
+        await one.pass_on("exactly_once", two.name, number)
+        await taken(two, number + 1)
+    assert sum(read) < 10 * 60
 
 
-def test_what_cannot_be_promised_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        one, two = await start(world, "a"), await start(world, "b")
-        with pytest.raises(UsageError, match="was sent at most once"):
-            world.hosts[0].agents.get("nobody:1").tell.take("hello")
-            await until(lambda: world.hosts[0].agents.dead_letters("nobody:1"))
-            await world.hosts[0].agents.dead_letters("nobody:1")[0].retry()
+async def test_what_cannot_be_promised_is_refused(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one, two = await start(world, "a"), await start(world, "b")
+    with pytest.raises(UsageError, match="was sent at most once"):
+        world.hosts[0].agents.get("nobody:1").tell.take("hello")
+        await until(lambda: world.hosts[0].agents.dead_letters("nobody:1"))
+        await world.hosts[0].agents.dead_letters("nobody:1")[0].retry()
 
-        def speaks(_: AgentHosts, host: str) -> int:
-            return 1 if host == "b" else 2
+    def speaks(_: AgentHosts, host: str) -> int:
+        return 1 if host == "b" else 2
 
-        monkeypatch.setattr(AgentHosts, "speaks", speaks)
-        with pytest.raises(NotCommitted, match="'b' runs an earlier release"):
-            await one.pass_on("exactly_once", two.name, "hello")
-
-    world.run(scenario())
+    monkeypatch.setattr(AgentHosts, "speaks", speaks)
+    with pytest.raises(NotCommitted, match="'b' runs an earlier release"):
+        await one.pass_on("exactly_once", two.name, "hello")

@@ -59,22 +59,22 @@ def test_it_comes_out_the_same_or_is_refused(world: World, at: str, level: str) 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("value", ["\ud800", 1 << 5000, object()], ids=["text", "int", "object"])
-def test_what_could_not_travel_is_refused_at_home_too(world: World, at: str, value: Any) -> None:
-    async def scenario() -> None:
-        name = world.name("keeper")
-        agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
-        with pytest.raises(UsageError, match="arguments cannot be encoded"):
-            await agent.echo(value)
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_what_could_not_travel_is_refused_at_home_too(
+    world: World, at: str, value: Any
+) -> None:
+    name = world.name("keeper")
+    agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
+    with pytest.raises(UsageError, match="arguments cannot be encoded"):
+        await agent.echo(value)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_an_error_with_a_text_that_cannot_be_written_comes_back_too(world: World, at: str) -> None:
-    async def scenario() -> None:
-        name = world.name("keeper")
-        agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
-        with pytest.raises(AgentError, match="ValueError: no bread"):
-            await agent.fail("no bread")
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_an_error_with_a_text_that_cannot_be_written_comes_back_too(
+    world: World, at: str
+) -> None:
+    name = world.name("keeper")
+    agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
+    with pytest.raises(AgentError, match="ValueError: no bread"):
+        await agent.fail("no bread")

@@ -65,22 +65,20 @@ def test_an_answer_that_is_thrown_away_is_noticed(
     assert any(isinstance(one, OutcomeUnknown) for one in world.run(answers(world)))
 
 
-def test_who_waits_for_too_much_is_told_at_once(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
-        keeper = await a.agents.start(Keeper, world.name(), args={"first": 1}, hints={"host": "b"})
-        await keeper.echo("hello")
-        large, now = b"x" * (KEPT_BYTES_MAX // 3), b.runtime.group.clock.monotonic
-        with full(b):
-            began = now()
-            asks = [keeper.options(timeout=60).ask.echo(large) for _ in range(4)]
-            for late in asks[2:]:
-                with pytest.raises(OutcomeUnknown, match="reply was dropped"):
-                    await late
-            assert now() - began < 20, "long before the deadline"
-            outbox = b.runtime.agents.parts.outbox
-            rows = [row for kept in outbox._kept.values() for row in kept]
-            assert sum(len(row[0][2]) for row in rows if row[0][0] == wire.REPLY) <= KEPT_BYTES_MAX
-        assert [await one for one in asks[:2]] == [[large, None]] * 2
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_who_waits_for_too_much_is_told_at_once(world: World) -> None:
+    a, b, _ = world.hosts
+    keeper = await a.agents.start(Keeper, world.name(), args={"first": 1}, hints={"host": "b"})
+    await keeper.echo("hello")
+    large, now = b"x" * (KEPT_BYTES_MAX // 3), b.runtime.group.clock.monotonic
+    with full(b):
+        began = now()
+        asks = [keeper.options(timeout=60).ask.echo(large) for _ in range(4)]
+        for late in asks[2:]:
+            with pytest.raises(OutcomeUnknown, match="reply was dropped"):
+                await late
+        assert now() - began < 20, "long before the deadline"
+        outbox = b.runtime.agents.parts.outbox
+        rows = [row for kept in outbox._kept.values() for row in kept]
+        assert sum(len(row[0][2]) for row in rows if row[0][0] == wire.REPLY) <= KEPT_BYTES_MAX
+    assert [await one for one in asks[:2]] == [[large, None]] * 2

@@ -56,6 +56,9 @@ def alone(
     cluster.loop.close()
 
 
+pytestmark = pytest.mark.runner(run=alone)
+
+
 async def longest_wait(loop: asyncio.AbstractEventLoop, until: asyncio.Future[Any]) -> float:
     """The longest wait of a task that wants the loop every millisecond."""
     worst, last = 0.0, loop.time()
@@ -67,85 +70,82 @@ async def longest_wait(loop: asyncio.AbstractEventLoop, until: asyncio.Future[An
 
 @pytest.mark.parametrize("method", ["step", "keep", "look"])
 @pytest.mark.parametrize("agents", [1, 20])
-def test_others_wait_for_one_turn_and_not_for_a_mailbox(method: str, agents: int) -> None:
-    async def scenario(cluster: VirtualCluster) -> None:
-        a = cluster.hosts["a"]
-        crowd = [await a.agents.start(Busy, f"busy:{number}") for number in range(agents)]
-        asks = [
-            getattr(one.options(timeout=SCENARIO_S), method)()
-            for one in crowd
-            for _ in range(60 // agents)
-        ]
-        worst = await longest_wait(cluster.loop, asyncio.gather(*asks))
-        assert TURN_S <= worst < 2 * TURN_S + ROUND_S
-
-    alone(scenario)
-
-
-def test_short_turns_follow_each_other_and_let_the_loop_come_round_now_and_then() -> None:
-    async def scenario(cluster: VirtualCluster) -> None:
-        busy = await cluster.hosts["a"].agents.start(Busy, "busy")
-        await busy.step()
-        asks = asyncio.gather(*(busy.step(0.0001) for _ in range(1000)))
-        rounds = 0
-        while not asks.done():
-            rounds += 1
-            await asyncio.sleep(0)
-        assert 5 <= rounds <= 40
-
-    alone(scenario)
+async def test_others_wait_for_one_turn_and_not_for_a_mailbox(
+    cluster: VirtualCluster, /, method: str, agents: int
+) -> None:
+    a = cluster.hosts["a"]
+    crowd = [await a.agents.start(Busy, f"busy:{number}") for number in range(agents)]
+    asks = [
+        getattr(one.options(timeout=SCENARIO_S), method)()
+        for one in crowd
+        for _ in range(60 // agents)
+    ]
+    worst = await longest_wait(cluster.loop, asyncio.gather(*asks))
+    assert TURN_S <= worst < 2 * TURN_S + ROUND_S
 
 
-def test_turns_have_their_time_beside_others_who_always_work() -> None:
-    async def scenario(cluster: VirtualCluster) -> None:
-        busy = await cluster.hosts["a"].agents.start(Busy, "busy")
-        await busy.step()
-        asks = asyncio.gather(*(busy.step() for _ in range(20)))
-        rounds = 0
-        while not asks.done():
-            rounds += 1
-            work(TURN_S)
-            await asyncio.sleep(0)
-        assert rounds <= 60
-
-    alone(scenario)
+async def test_short_turns_follow_each_other_and_let_the_loop_come_round_now_and_then(
+    cluster: VirtualCluster, /
+) -> None:
+    busy = await cluster.hosts["a"].agents.start(Busy, "busy")
+    await busy.step()
+    asks = asyncio.gather(*(busy.step(0.0001) for _ in range(1000)))
+    rounds = 0
+    while not asks.done():
+        rounds += 1
+        await asyncio.sleep(0)
+    assert 5 <= rounds <= 40
 
 
-def test_one_long_turn_costs_no_host_its_lease_or_leadership() -> None:
+async def test_turns_have_their_time_beside_others_who_always_work(
+    cluster: VirtualCluster, /
+) -> None:
+    busy = await cluster.hosts["a"].agents.start(Busy, "busy")
+    await busy.step()
+    asks = asyncio.gather(*(busy.step() for _ in range(20)))
+    rounds = 0
+    while not asks.done():
+        rounds += 1
+        work(TURN_S)
+        await asyncio.sleep(0)
+    assert rounds <= 60
+
+
+@pytest.mark.runner(run=alone, hosts=3)
+async def test_one_long_turn_costs_no_host_its_lease_or_leadership(
+    cluster: VirtualCluster, /
+) -> None:
     """All three hosts share the loop that it blocks."""
 
-    async def scenario(cluster: VirtualCluster) -> None:
-        hosts = cluster.hosts.values()
-        for host in hosts:
-            host.agents.register(Busy)
-        for host in hosts:
-            await host.agents.ready(10)
-        busy = await cluster.hosts["b"].agents.start(Busy, "busy")
-        before = [
-            (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.tenancy.lease)
-            for host in hosts
-        ]
-        for _ in range(3):
-            await busy.options(timeout=SCENARIO_S).step(3.0)
-            await asyncio.sleep(1)  # tidy-ok: virtual time
-        assert before == [
-            (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.tenancy.lease)
-            for host in hosts
-        ]
-
-    alone(scenario, hosts=3)
+    hosts = cluster.hosts.values()
+    for host in hosts:
+        host.agents.register(Busy)
+    for host in hosts:
+        await host.agents.ready(10)
+    busy = await cluster.hosts["b"].agents.start(Busy, "busy")
+    before = [
+        (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.tenancy.lease)
+        for host in hosts
+    ]
+    for _ in range(3):
+        await busy.options(timeout=SCENARIO_S).step(3.0)
+        await asyncio.sleep(1)  # tidy-ok: virtual time
+    assert before == [
+        (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.tenancy.lease)
+        for host in hosts
+    ]
 
 
-def test_so_many_calls_wait_for_answers_as_the_settings_say() -> None:
-    async def scenario(cluster: VirtualCluster) -> None:
-        busy = await cluster.hosts["a"].agents.start(Busy, "busy")
-        asks = [busy.ask.step() for _ in range(3)]
-        with pytest.raises(Overloaded, match="3 unanswered calls"):
-            busy.ask.step()
-        await asyncio.gather(*(one.future for one in asks))
-        await busy.step()
-
-    alone(scenario, calls_pending_max=3)
+@pytest.mark.runner(run=alone, calls_pending_max=3)
+async def test_so_many_calls_wait_for_answers_as_the_settings_say(
+    cluster: VirtualCluster, /
+) -> None:
+    busy = await cluster.hosts["a"].agents.start(Busy, "busy")
+    asks = [busy.ask.step() for _ in range(3)]
+    with pytest.raises(Overloaded, match="3 unanswered calls"):
+        busy.ask.step()
+    await asyncio.gather(*(one.future for one in asks))
+    await busy.step()
 
 
 class NoText(Exception):
@@ -209,28 +209,26 @@ HOW = {
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_whatever_a_method_raises_its_caller_is_told_and_the_agent_goes_on(
+@pytest.mark.runner(fixture="world")
+async def test_whatever_a_method_raises_its_caller_is_told_and_the_agent_goes_on(
     world: World, at: str
 ) -> None:
-    async def scenario() -> None:
-        for host in world.hosts:
-            host.agents.register(Raises)
-        agent = await world.hosts[0].agents.start(Raises, world.name(), hints={"host": at})
-        loop, failed = asyncio.get_running_loop(), 0
-        for how, text in HOW.items():
-            for method in (agent.fail, agent.fail_beside, agent.fail_plainly):
-                began = loop.time()
-                with pytest.raises(AgentError) as caught:
-                    await cast(Any, method)(how)
-                assert (
-                    text.replace("\\\\", "\\")
-                    in str(caught.value).encode("utf-8", "backslashreplace").decode()
-                )
-                assert loop.time() - began < 1
-                failed += 1
-                assert await agent.count() == failed
-        with pytest.raises(AgentError, match="CancelledError"):
-            await agent.cancel_itself()
-        assert await agent.count() == failed + 1
-
-    world.run(scenario())
+    for host in world.hosts:
+        host.agents.register(Raises)
+    agent = await world.hosts[0].agents.start(Raises, world.name(), hints={"host": at})
+    loop, failed = asyncio.get_running_loop(), 0
+    for how, text in HOW.items():
+        for method in (agent.fail, agent.fail_beside, agent.fail_plainly):
+            began = loop.time()
+            with pytest.raises(AgentError) as caught:
+                await cast(Any, method)(how)
+            assert (
+                text.replace("\\\\", "\\")
+                in str(caught.value).encode("utf-8", "backslashreplace").decode()
+            )
+            assert loop.time() - began < 1
+            failed += 1
+            assert await agent.count() == failed
+    with pytest.raises(AgentError, match="CancelledError"):
+        await agent.cancel_itself()
+    assert await agent.count() == failed + 1

@@ -113,36 +113,32 @@ def test_a_client_receives_the_outcome_of_any_class() -> None:
     assert (type(error), error.outcome) == (quorate.NotFound, "unknown")
 
 
-def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(world: World) -> None:
-    async def scenario() -> None:
-        await register(world, Checkout)
-        a, name = world.hosts[0], world.name()
-        await a.agents.start(Checkout, name, hints={"host": "b"})
-        await a.agents.describe(name)  # its host knows the agent from now on
-        calls = a.runtime.agents.parts.calls
-        asked = a.agents.get(name).options(retry=quorate.Retry(5, delay=1)).ask.pay()
-        await until(lambda: any(one.target == name for one in calls.finder.pending.values()))
-        calls.on_peer_down("b")
-        with pytest.raises(quorate.AgentNotFound) as raised:
-            await asked
-        assert raised.value.outcome == "unknown"
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(world: World) -> None:
+    await register(world, Checkout)
+    a, name = world.hosts[0], world.name()
+    await a.agents.start(Checkout, name, hints={"host": "b"})
+    await a.agents.describe(name)  # its host knows the agent from now on
+    calls = a.runtime.agents.parts.calls
+    asked = a.agents.get(name).options(retry=quorate.Retry(5, delay=1)).ask.pay()
+    await until(lambda: any(one.target == name for one in calls.finder.pending.values()))
+    calls.on_peer_down("b")
+    with pytest.raises(quorate.AgentNotFound) as raised:
+        await asked
+    assert raised.value.outcome == "unknown"
 
 
-def test_a_start_that_times_out_may_still_succeed(world: World) -> None:
-    async def scenario() -> None:
-        await register(world, SlowStarter)
-        agents, name = world.hosts[0].agents, world.name()
-        with pytest.raises(quorate.Timeout) as raised:
-            await agents.start(SlowStarter, name, timeout=0.5)
-        assert raised.value.outcome == "unknown"
-        await agents.get(name).ping()
-        with pytest.raises(quorate.Timeout) as raised:
-            await agents.get(SlowStarter, world.name()).options(timeout=0.5).ping()
-        assert raised.value.outcome == "not_applied", "the message was never sent"
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_a_start_that_times_out_may_still_succeed(world: World) -> None:
+    await register(world, SlowStarter)
+    agents, name = world.hosts[0].agents, world.name()
+    with pytest.raises(quorate.Timeout) as raised:
+        await agents.start(SlowStarter, name, timeout=0.5)
+    assert raised.value.outcome == "unknown"
+    await agents.get(name).ping()
+    with pytest.raises(quorate.Timeout) as raised:
+        await agents.get(SlowStarter, world.name()).options(timeout=0.5).ping()
+    assert raised.value.outcome == "not_applied", "the message was never sent"
 
 
 @pytest.mark.parametrize("expected", [quorate.Stopped, quorate.NotFound])

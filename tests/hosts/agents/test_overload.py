@@ -6,7 +6,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.yielding import TurnGate
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
 class Slow(quorate.Agent):
@@ -14,20 +14,17 @@ class Slow(quorate.Agent):
         await pause(seconds)
 
 
-def test_expired_calls_do_not_each_wait_for_a_turn(monkeypatch):
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            for host in cluster.hosts.values():
-                host.agents.register(Slow)
-            await cluster.hosts["a"].agents.start(Slow, "slow", hints={"host": "a"})
-            slow = cluster.hosts["b"].agents.get(Slow, "slow")
-            monkeypatch.setattr(TurnGate, "enter", lambda *_, **__: pause(0.1))  # a busy event loop
-            first = asyncio.ensure_future(slow.work(2))
-            await pause(0.5)
-            calls = (slow.options(timeout=0.5).work(0) for _ in range(100))
-            ends = await asyncio.gather(*calls, return_exceptions=True)
-            assert all(isinstance(end, quorate.Unavailable) for end in ends)
-            await first
-            await slow.options(timeout=1).work(0)
-
-    run_scenario(scenario())
+async def test_expired_calls_do_not_each_wait_for_a_turn(monkeypatch):
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Slow)
+        await cluster.hosts["a"].agents.start(Slow, "slow", hints={"host": "a"})
+        slow = cluster.hosts["b"].agents.get(Slow, "slow")
+        monkeypatch.setattr(TurnGate, "enter", lambda *_, **__: pause(0.1))  # a busy event loop
+        first = asyncio.ensure_future(slow.work(2))
+        await pause(0.5)
+        calls = (slow.options(timeout=0.5).work(0) for _ in range(100))
+        ends = await asyncio.gather(*calls, return_exceptions=True)
+        assert all(isinstance(end, quorate.Unavailable) for end in ends)
+        await first
+        await slow.options(timeout=1).work(0)

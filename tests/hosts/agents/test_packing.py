@@ -21,18 +21,16 @@ def test_what_gets_smaller_is_packed_and_comes_out_as_it_was() -> None:
             unpacked(wrong)
 
 
-def test_far_hosts_get_large_messages_packed(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
-        keeper = await a.agents.start(Keeper, world.name(), hints={"host": "b"})
-        outboxes = [host.runtime.agents.parts.outbox for host in (a, b)]
-        text = "two cups of tea, " * 10_000
-        assert await keeper.echo(text) == [text, None]
-        assert [outbox.packed for outbox in outboxes] == [0, 0], "hosts side by side"
-        for outbox, far in zip(outboxes, "ba", strict=True):
-            outbox.far = {far}
-        assert await keeper.echo("short") == ["short", None]
-        assert await keeper.echo(text) == [text, None]
-        assert [outbox.packed for outbox in outboxes] == [1, 1]
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_far_hosts_get_large_messages_packed(world: World) -> None:
+    a, b, _ = world.hosts
+    keeper = await a.agents.start(Keeper, world.name(), hints={"host": "b"})
+    outboxes = [host.runtime.agents.parts.outbox for host in (a, b)]
+    text = "two cups of tea, " * 10_000
+    assert await keeper.echo(text) == [text, None]
+    assert [outbox.packed for outbox in outboxes] == [0, 0], "hosts side by side"
+    for outbox, far in zip(outboxes, "ba", strict=True):
+        outbox.far = {far}
+    assert await keeper.echo("short") == ["short", None]
+    assert await keeper.echo(text) == [text, None]
+    assert [outbox.packed for outbox in outboxes] == [1, 1]

@@ -15,6 +15,8 @@ from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Keeper, Scribe, Shop
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 
 async def start(world: World, cls: Any, at: str) -> Any:
     """A proxy on the first host of a new agent on host `at`."""
@@ -24,94 +26,78 @@ async def start(world: World, cls: Any, at: str) -> Any:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_repeated_request_gets_the_first_answer_on_every_host(world: World, at: str) -> None:
-    async def scenario() -> None:
-        shop = await start(world, Shop, at)
+async def test_a_repeated_request_gets_the_first_answer_on_every_host(
+    world: World, at: str
+) -> None:
+    shop = await start(world, Shop, at)
+    assert await shop.options(request_id="order-7").sell(3) == 3
+    assert await shop.sell(1) == 4
+    for host in world.hosts:
+        again = host.agents.get(shop.name).options(request_id="order-7")
+        assert await again.sell(3) == 3
+    for to in "cab":
+        await world.hosts[0].agents.move(shop.name, to)
         assert await shop.options(request_id="order-7").sell(3) == 3
-        assert await shop.sell(1) == 4
-        for host in world.hosts:
-            again = host.agents.get(shop.name).options(request_id="order-7")
-            assert await again.sell(3) == 3
-        for to in "cab":
-            await world.hosts[0].agents.move(shop.name, to)
-            assert await shop.options(request_id="order-7").sell(3) == 3
-        assert await shop.options(request_id="order-8").sell(1) == 5
-        assert (await shop.report())["sold"] == 5
-        with pytest.raises(UsageError, match="'order-7' was already used for 'sell', not 'look'"):
-            await shop.options(request_id="order-7").look()
-
-    world.run(scenario())
+    assert await shop.options(request_id="order-8").sell(1) == 5
+    assert (await shop.report())["sold"] == 5
+    with pytest.raises(UsageError, match="'order-7' was already used for 'sell', not 'look'"):
+        await shop.options(request_id="order-7").look()
 
 
-def test_requests_that_wait_together_are_one(world: World) -> None:
-    async def scenario() -> None:
-        shop = await start(world, Shop, "b")
-        asks = [
-            host.agents.get(shop.name).options(request_id="once").ask.sell()
-            for host in world.hosts
-            for _ in range(5)
-        ]
-        assert [await ask for ask in asks] == [1] * len(asks)
-
-    world.run(scenario())
+async def test_requests_that_wait_together_are_one(world: World) -> None:
+    shop = await start(world, Shop, "b")
+    asks = [
+        host.agents.get(shop.name).options(request_id="once").ask.sell()
+        for host in world.hosts
+        for _ in range(5)
+    ]
+    assert [await ask for ask in asks] == [1] * len(asks)
 
 
-def test_a_request_that_raised_left_nothing_and_runs_again(world: World) -> None:
-    async def scenario() -> None:
-        scribe = await start(world, Scribe, "b")
-        for _ in range(2):
-            with pytest.raises(AgentError, match="LookupError"):
-                await scribe.options(request_id="r").raise_error("which page?")
-        assert await scribe.options(request_id="r").note("fine") == 1
-
-    world.run(scenario())
+async def test_a_request_that_raised_left_nothing_and_runs_again(world: World) -> None:
+    scribe = await start(world, Scribe, "b")
+    for _ in range(2):
+        with pytest.raises(AgentError, match="LookupError"):
+            await scribe.options(request_id="r").raise_error("which page?")
+    assert await scribe.options(request_id="r").note("fine") == 1
 
 
-def test_an_agent_without_a_name_remembers_in_memory(world: World) -> None:
-    async def scenario() -> None:
-        scribe = await world.hosts[0].agents.spawn(Scribe)
-        for host in world.hosts:
-            note = host.agents.get(scribe.name).options(request_id="r").note
-            assert await note("once") == 1
-
-    world.run(scenario())
+async def test_an_agent_without_a_name_remembers_in_memory(world: World) -> None:
+    scribe = await world.hosts[0].agents.spawn(Scribe)
+    for host in world.hosts:
+        note = host.agents.get(scribe.name).options(request_id="r").note
+        assert await note("once") == 1
 
 
-def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(world: World) -> None:
-    async def scenario() -> None:
-        shop = await start(world, Shop, "b")
-        calls = world.hosts[0].runtime.agents.parts.calls
-        for number in range(1, 6):
-            asked = shop.options(retry=Retry(5, delay=0.01)).ask.sell()
-            await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
-            calls.on_peer_down("b")  # whatever was sent there may have been handled
-            assert await asked == number
-        with pytest.raises(OutcomeUnknown) as raised:
-            asked = shop.options(request_id="mine").ask.sell()
-            await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
-            calls.on_peer_down("b")
-            await asked
-        assert raised.value.request_id == "mine"
-        assert await shop.options(request_id=raised.value.request_id).sell() == 6
-
-    world.run(scenario())
+async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(world: World) -> None:
+    shop = await start(world, Shop, "b")
+    calls = world.hosts[0].runtime.agents.parts.calls
+    for number in range(1, 6):
+        asked = shop.options(retry=Retry(5, delay=0.01)).ask.sell()
+        await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
+        calls.on_peer_down("b")  # whatever was sent there may have been handled
+        assert await asked == number
+    with pytest.raises(OutcomeUnknown) as raised:
+        asked = shop.options(request_id="mine").ask.sell()
+        await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
+        calls.on_peer_down("b")
+        await asked
+    assert raised.value.request_id == "mine"
+    assert await shop.options(request_id=raised.value.request_id).sell() == 6
 
 
-def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
+async def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        shop = await start(world, Shop, "b")
+    shop = await start(world, Shop, "b")
 
-        def speaks(_: AgentHosts, host: str) -> int:
-            return 1 if host == "b" else 2
+    def speaks(_: AgentHosts, host: str) -> int:
+        return 1 if host == "b" else 2
 
-        monkeypatch.setattr(AgentHosts, "speaks", speaks)
-        with pytest.raises(NotCommitted, match="'b' runs an earlier release"):
-            await shop.options(request_id="r").sell()
-        assert await shop.sell() == 1
-
-    world.run(scenario())
+    monkeypatch.setattr(AgentHosts, "speaks", speaks)
+    with pytest.raises(NotCommitted, match="'b' runs an earlier release"):
+        await shop.options(request_id="r").sell()
+    assert await shop.sell() == 1
 
 
 def test_answers_are_forgotten_after_an_hour() -> None:

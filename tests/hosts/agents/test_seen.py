@@ -71,18 +71,16 @@ def test_a_class_just_registered_can_be_started_from_every_host(world: World) ->
         world.run(scenario(number, has_it, starts))
 
 
-def test_a_list_is_there_at_once_and_goes_on_when_it_is_awaited(world: World) -> None:
-    async def scenario() -> None:
-        a, b, _ = world.hosts
-        names = [f"pages:{number}" for number in range(5)]
-        for name in names:
-            await a.agents.start(Scribe, name)
-        page = a.agents.list("pages:*", limit=2)
-        assert isinstance(page, list)
-        assert [one.name for one in page] == names[:2]
-        assert page.after == names[1]
-        assert [one.name async for one in b.agents.list("pages:*", limit=2)] == names
-        assert (await b.agents.list("pages:*", limit=2, after=names[3])).after is None
-        assert await b.agents.stop_matching("pages:*") == 5
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_a_list_is_there_at_once_and_goes_on_when_it_is_awaited(world: World) -> None:
+    a, b, _ = world.hosts
+    names = [f"pages:{number}" for number in range(5)]
+    for name in names:
+        await a.agents.start(Scribe, name)
+    page = a.agents.list("pages:*", limit=2)
+    assert isinstance(page, list)
+    assert [one.name for one in page] == names[:2]
+    assert page.after == names[1]
+    assert [one.name async for one in b.agents.list("pages:*", limit=2)] == names
+    assert (await b.agents.list("pages:*", limit=2, after=names[3])).after is None
+    assert await b.agents.stop_matching("pages:*") == 5

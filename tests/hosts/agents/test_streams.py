@@ -18,6 +18,8 @@ from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Day, Writer
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 PIECES = 10_000
 
 
@@ -37,67 +39,60 @@ def is_idle(writer: Any) -> bool:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("method", ["count", "recite"])
-def test_every_piece_comes_once_and_what_was_written_is_kept(
+async def test_every_piece_comes_once_and_what_was_written_is_kept(
     world: World, at: str, method: str
 ) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, at)
-        stream = getattr(writer, method)(300)
-        assert [piece async for piece in stream] == [{"n": n} for n in range(1, 301)]
-        assert stream.cursor == 300
-        assert is_idle(there), "its end is told behind the turn's commit"
-        assert await writer.written() == (300 if method == "count" else 0)
-        assert [piece async for piece in getattr(writer, method)(0)] == []
-
-    world.run(scenario())
+    writer, there = await start(world, at)
+    stream = getattr(writer, method)(300)
+    assert [piece async for piece in stream] == [{"n": n} for n in range(1, 301)]
+    assert stream.cursor == 300
+    assert is_idle(there), "its end is told behind the turn's commit"
+    assert await writer.written() == (300 if method == "count" else 0)
+    assert [piece async for piece in getattr(writer, method)(0)] == []
 
 
-def test_pieces_are_what_the_method_says(world: World) -> None:
-    async def scenario() -> None:
-        first = world.hosts[0].agents
-        name = world.name()
-        await first.start(Writer, name, hints={"host": "b"})
-        days: Any = first.get(Writer, name).days(2)
-        assert [day async for day in days] == [Day(1), Day(2)]
-        assert await drain(world.hosts[2].agents.get(Writer, world.name()).days(2)) == 2
-
-    world.run(scenario())
+async def test_pieces_are_what_the_method_says(world: World) -> None:
+    first = world.hosts[0].agents
+    name = world.name()
+    await first.start(Writer, name, hints={"host": "b"})
+    days: Any = first.get(Writer, name).days(2)
+    assert [day async for day in days] == [Day(1), Day(2)]
+    assert await drain(world.hosts[2].agents.get(Writer, world.name()).days(2)) == 2
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("how", ["break", "forgotten", "closed", "cancelled", "host down"])
-def test_the_generator_is_closed_when_its_reader_leaves(world: World, at: str, how: str) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, at)
-        if how == "break":
-            async for _ in writer.count(PIECES):
-                break
-            await until(lambda: there.closed and is_idle(there))
-            return
-        stream: Any = writer.count(PIECES)
-        assert await anext(stream) == {"n": 1}
-        if how == "forgotten":
-            del stream
-            gc.collect()
-        elif how == "closed":
-            async with aclosing(stream):
-                pass
-            assert is_idle(there), "it has ended already"
-        elif how == "cancelled":
-            await stream.aclose()
-            there.closed = False
-            reading = asyncio.create_task(drain(writer.wait()))
-            await until(lambda: there.waiting)
-            reading.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await reading
-        else:
-            for host in world.hosts:
-                host.runtime.agents.parts.terms.on_peer_down("a")
+async def test_the_generator_is_closed_when_its_reader_leaves(
+    world: World, at: str, how: str
+) -> None:
+    writer, there = await start(world, at)
+    if how == "break":
+        async for _ in writer.count(PIECES):
+            break
         await until(lambda: there.closed and is_idle(there))
-        assert await writer.written() == 0, "it was rolled back"
-
-    world.run(scenario())
+        return
+    stream: Any = writer.count(PIECES)
+    assert await anext(stream) == {"n": 1}
+    if how == "forgotten":
+        del stream
+        gc.collect()
+    elif how == "closed":
+        async with aclosing(stream):
+            pass
+        assert is_idle(there), "it has ended already"
+    elif how == "cancelled":
+        await stream.aclose()
+        there.closed = False
+        reading = asyncio.create_task(drain(writer.wait()))
+        await until(lambda: there.waiting)
+        reading.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await reading
+    else:
+        for host in world.hosts:
+            host.runtime.agents.parts.terms.on_peer_down("a")
+    await until(lambda: there.closed and is_idle(there))
+    assert await writer.written() == 0, "it was rolled back"
 
 
 async def drain(stream: Any) -> int:
@@ -106,155 +101,129 @@ async def drain(stream: Any) -> int:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("size", [1, 50_000])
-def test_a_slow_reader_costs_bounded_memory(world: World, at: str, size: int) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, at)
-        read, ahead = 0, []
-        async with aclosing(writer.count(1000, "x" * size)) as stream:
-            async for _ in stream:
-                read += 1
-                await asyncio.sleep(0.01)  # tidy-ok: in virtual time, for all that may come
-                ahead.append(there.pieces - read)
-                if read == 150:
-                    break
-        # The lead at one moment depends on the delays of the network that the tests share.
-        assert 0 < max(ahead) <= (WINDOW_PIECES if size == 1 else 8)
-
-    world.run(scenario())
+async def test_a_slow_reader_costs_bounded_memory(world: World, at: str, size: int) -> None:
+    writer, there = await start(world, at)
+    read, ahead = 0, []
+    async with aclosing(writer.count(1000, "x" * size)) as stream:
+        async for _ in stream:
+            read += 1
+            await asyncio.sleep(0.01)  # tidy-ok: in virtual time, for all that may come
+            ahead.append(there.pieces - read)
+            if read == 150:
+                break
+    # The lead at one moment depends on the delays of the network that the tests share.
+    assert 0 < max(ahead) <= (WINDOW_PIECES if size == 1 else 8)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_ten_thousand_pieces_over_a_move(world: World, at: str) -> None:
-    async def scenario() -> None:
-        writer, _ = await start(world, at)
-        stream = writer.options(request_id="r-1").count(PIECES)
-        numbers = [(await anext(stream))["n"] for _ in range(100)]
-        await world.hosts[0].agents.move(writer.name, "c")
-        here = world.hosts[2].runtime.agents.here
-        await until(lambda: writer.name in here)
-        numbers += [(await anext(stream))["n"] for _ in range(4000)]
-        await stream.aclose()  # the connection is lost; another host goes on
-        again = (
-            world.hosts[1].agents.get(writer.name).options(request_id="r-1", after=stream.cursor)
-        )
-        numbers += [piece["n"] async for piece in again.count(PIECES)]
-        assert numbers == list(range(1, PIECES + 1))
-        assert await writer.written() == PIECES, "it ran once"
-
-    world.run(scenario())
+async def test_ten_thousand_pieces_over_a_move(world: World, at: str) -> None:
+    writer, _ = await start(world, at)
+    stream = writer.options(request_id="r-1").count(PIECES)
+    numbers = [(await anext(stream))["n"] for _ in range(100)]
+    await world.hosts[0].agents.move(writer.name, "c")
+    here = world.hosts[2].runtime.agents.here
+    await until(lambda: writer.name in here)
+    numbers += [(await anext(stream))["n"] for _ in range(4000)]
+    await stream.aclose()  # the connection is lost; another host goes on
+    again = world.hosts[1].agents.get(writer.name).options(request_id="r-1", after=stream.cursor)
+    numbers += [piece["n"] async for piece in again.count(PIECES)]
+    assert numbers == list(range(1, PIECES + 1))
+    assert await writer.written() == PIECES, "it ran once"
 
 
-def test_a_stream_with_a_request_id_survives_its_link(world: World) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, "b")
-        numbers: list[int] = []
-        async for piece in writer.options(request_id="r-1").count(1000):
-            numbers.append(piece["n"])
-            if len(numbers) in (1, 500):
-                world.hosts[0].runtime.agents.parts.calls.on_peer_down("b")
-        assert numbers == list(range(1, 1001))
-        assert there.runs == 1
-
-    world.run(scenario())
+async def test_a_stream_with_a_request_id_survives_its_link(world: World) -> None:
+    writer, there = await start(world, "b")
+    numbers: list[int] = []
+    async for piece in writer.options(request_id="r-1").count(1000):
+        numbers.append(piece["n"])
+        if len(numbers) in (1, 500):
+            world.hosts[0].runtime.agents.parts.calls.on_peer_down("b")
+    assert numbers == list(range(1, 1001))
+    assert there.runs == 1
 
 
-def test_pieces_that_find_no_room_on_their_way_are_sent_again(
+async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        writer, _ = await start(world, "b")
-        outbox = world.hosts[1].runtime.agents.parts.outbox
-        send, batches, refused = outbox._send, itertools.count(), []
+    writer, _ = await start(world, "b")
+    outbox = world.hosts[1].runtime.agents.parts.outbox
+    send, batches, refused = outbox._send, itertools.count(), []
 
-        def send_some(peer: str, message: dict[str, Any], lane: Any) -> bool:
-            if any(part[0] == wire.PIECE for part in message["b"]) and next(batches) % 3 == 1:
-                refused.append(message)
-                return False
-            return send(peer, message, lane)
+    def send_some(peer: str, message: dict[str, Any], lane: Any) -> bool:
+        if any(part[0] == wire.PIECE for part in message["b"]) and next(batches) % 3 == 1:
+            refused.append(message)
+            return False
+        return send(peer, message, lane)
 
-        monkeypatch.setattr(outbox, "_send", send_some)
-        numbers = [piece["n"] async for piece in writer.count(500)]
-        assert numbers == list(range(1, 501))
-        assert refused
-
-    world.run(scenario())
+    monkeypatch.setattr(outbox, "_send", send_some)
+    numbers = [piece["n"] async for piece in writer.count(500)]
+    assert numbers == list(range(1, 501))
+    assert refused
 
 
-def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: World) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, "b")
-        kept = writer.options(request_id="r-1")
-        assert await drain(kept.count(10)) == 10
-        assert await drain(writer.options(request_id="r-1", after=7).count(10)) == 3
-        with pytest.raises(Compacted):
-            await drain(writer.options(request_id="r-2", after=7).count(10))
-        many = writer.options(request_id="r-3").count(30, "x" * 100_000)
-        assert await drain(many) == 30
-        with pytest.raises(Compacted, match="are kept"):
-            await drain(writer.options(request_id="r-3", after=1).count(30))
-        assert KEPT_BYTES_MAX < 30 * 100_000
-        assert there.runs == 2
-        parts = world.hosts[1].runtime.agents.parts
-        parts.streams.sweep()
-        (rows,) = [rows for (name, _), rows in parts.streams.kept.items() if name == writer.name]
-        for _, pieces in rows.values():
-            assert 50 < pieces.until - parts.activations.now() < 61
-            pieces.until = parts.activations.now() - 1
-        parts.streams.sweep()
-        with pytest.raises(Compacted):
-            await drain(writer.options(request_id="r-1", after=7).count(10))
-
-    world.run(scenario())
+async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: World) -> None:
+    writer, there = await start(world, "b")
+    kept = writer.options(request_id="r-1")
+    assert await drain(kept.count(10)) == 10
+    assert await drain(writer.options(request_id="r-1", after=7).count(10)) == 3
+    with pytest.raises(Compacted):
+        await drain(writer.options(request_id="r-2", after=7).count(10))
+    many = writer.options(request_id="r-3").count(30, "x" * 100_000)
+    assert await drain(many) == 30
+    with pytest.raises(Compacted, match="are kept"):
+        await drain(writer.options(request_id="r-3", after=1).count(30))
+    assert KEPT_BYTES_MAX < 30 * 100_000
+    assert there.runs == 2
+    parts = world.hosts[1].runtime.agents.parts
+    parts.streams.sweep()
+    (rows,) = [rows for (name, _), rows in parts.streams.kept.items() if name == writer.name]
+    for _, pieces in rows.values():
+        assert 50 < pieces.until - parts.activations.now() < 61
+        pieces.until = parts.activations.now() - 1
+    parts.streams.sweep()
+    with pytest.raises(Compacted):
+        await drain(writer.options(request_id="r-1", after=7).count(10))
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_what_ends_a_stream_comes_behind_its_pieces(world: World, at: str) -> None:
-    async def scenario() -> None:
-        writer, _ = await start(world, at)
-        numbers: list[int] = []
-        with pytest.raises(AgentError, match="no ink"):
-            async for piece in writer.fail_after(5):
-                numbers.append(piece)
-        assert numbers == [0, 1, 2, 3, 4]
-        assert await writer.written() == 0
-        with pytest.raises((Cancelled, Timeout)):
-            await drain(writer.options(timeout=0.2).wait())
-        with pytest.raises((Cancelled, Timeout)):
-            await drain(writer.wait())  # turn_timeout_s applies between stream items
-        assert await drain(writer.slow(5, 1.0)) == 5, "each piece in time, all of them longer"
-
-    world.run(scenario())
+async def test_what_ends_a_stream_comes_behind_its_pieces(world: World, at: str) -> None:
+    writer, _ = await start(world, at)
+    numbers: list[int] = []
+    with pytest.raises(AgentError, match="no ink"):
+        async for piece in writer.fail_after(5):
+            numbers.append(piece)
+    assert numbers == [0, 1, 2, 3, 4]
+    assert await writer.written() == 0
+    with pytest.raises((Cancelled, Timeout)):
+        await drain(writer.options(timeout=0.2).wait())
+    with pytest.raises((Cancelled, Timeout)):
+        await drain(writer.wait())  # turn_timeout_s applies between stream items
+    assert await drain(writer.slow(5, 1.0)) == 5, "each piece in time, all of them longer"
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_pieces_and_one_answer_are_not_mixed_up(world: World, at: str) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, at)
-        with pytest.raises(UsageError, match="async for"):
-            await writer.count(3)
-        once = writer.given()
-        with pytest.raises(TypeError):
-            await drain(once)
-        once.close()
-        calls = world.hosts[0].runtime.agents.parts.calls
-        stranger = Invocation((calls, writer.name, "given", None), (), {})  # knows no classes
-        with pytest.raises(UsageError, match="await"):
-            await drain(stranger)
-        writer.tell.count(3)  # nobody reads: it runs to its end
-        await until(lambda: there.pieces == 3)
-        assert await writer.written() == 3
-
-    world.run(scenario())
+async def test_pieces_and_one_answer_are_not_mixed_up(world: World, at: str) -> None:
+    writer, there = await start(world, at)
+    with pytest.raises(UsageError, match="async for"):
+        await writer.count(3)
+    once = writer.given()
+    with pytest.raises(TypeError):
+        await drain(once)
+    once.close()
+    calls = world.hosts[0].runtime.agents.parts.calls
+    stranger = Invocation((calls, writer.name, "given", None), (), {})  # knows no classes
+    with pytest.raises(UsageError, match="await"):
+        await drain(stranger)
+    writer.tell.count(3)  # nobody reads: it runs to its end
+    await until(lambda: there.pieces == 3)
+    assert await writer.written() == 3
 
 
-def test_a_host_that_knows_no_streams_is_not_asked_for_one(
+async def test_a_host_that_knows_no_streams_is_not_asked_for_one(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        writer, there = await start(world, "b")
-        monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
-        with pytest.raises(NotCommitted, match="upgrade"):
-            await drain(writer.count(3))
-        assert there.pieces == 0
-
-    world.run(scenario())
+    writer, there = await start(world, "b")
+    monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
+    with pytest.raises(NotCommitted, match="upgrade"):
+        await drain(writer.count(3))
+    assert there.pieces == 0

@@ -50,31 +50,25 @@ def on_one_host(scenario):
     run_scenario(whole())
 
 
-def test_a_cancelled_on_start_fails_the_start():
-    async def scenario(host):
-        async with asyncio.timeout(3):
-            with pytest.raises(quorate.StartFailed, match="CancelledError"):
-                await host.agents.start(FailsToStart, "one")
-
-    on_one_host(scenario)
+pytestmark = pytest.mark.runner(run=on_one_host)
 
 
-def test_on_stop_times_out():
-    async def scenario(host):
-        await (await host.agents.start(FailsToStop, "one")).activate()
-        await host.agents.stop("one")
-        await pause(6)
-        assert any("on_stop raised TimeoutError" in one for one in host.stores.problems)
-
-    on_one_host(scenario)
+async def test_a_cancelled_on_start_fails_the_start(host, /):
+    async with asyncio.timeout(3):
+        with pytest.raises(quorate.StartFailed, match="CancelledError"):
+            await host.agents.start(FailsToStart, "one")
 
 
-def test_a_cancelled_turn_still_stops_its_agent():
-    async def scenario(host):
-        agent = await host.agents.start(FailsToStop, "one")
-        with pytest.raises(quorate.AgentError, match="CancelledError"):
-            await agent.quit()
-        await pause(1)
-        assert len(STOPS) == 1
+async def test_on_stop_times_out(host, /):
+    await (await host.agents.start(FailsToStop, "one")).activate()
+    await host.agents.stop("one")
+    await pause(6)
+    assert any("on_stop raised TimeoutError" in one for one in host.stores.problems)
 
-    on_one_host(scenario)
+
+async def test_a_cancelled_turn_still_stops_its_agent(host, /):
+    agent = await host.agents.start(FailsToStop, "one")
+    with pytest.raises(quorate.AgentError, match="CancelledError"):
+        await agent.quit()
+    await pause(1)
+    assert len(STOPS) == 1

@@ -9,6 +9,8 @@ import quorate
 from quorate.core.errors import AgentError, AgentNotFound, UsageError
 from tests.hosts.agents.conftest import World, until
 
+pytestmark = pytest.mark.runner(fixture="world")
+
 
 class Size(enum.Enum):
     SMALL = "small"
@@ -63,53 +65,44 @@ async def here(world: World) -> list[quorate.Host]:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_arguments_answers_and_state_keep_their_types(world: World, at: str) -> None:
-    async def scenario() -> None:
-        await here(world)
-        host, name = world.cluster.hosts[at], world.name("bar")
-        await world.hosts[0].agents.start(Barista, name, hints={"host": "a"})
-        bar = host.agents.get(Barista, name)
-        assert await bar.make(SMALL, more=("lemon",)) == Cup(Size.SMALL, {"sugar", "lemon"})
-        assert await bar.last() == SMALL
-        assert await bar.ask.make(SMALL) == SMALL
-        plain = host.agents.get(name)
-        assert await plain.make({"size": "large", "extras": []}) == {"size": "large", "extras": []}
-        with pytest.raises(UsageError, match=r"'cup': .*medium"):
-            await plain.make({"size": "medium"})
-        with pytest.raises(UsageError, match=r"Barista\.make: the argument 'cup'"):
-            await bar.make("small")
-        with pytest.raises(NoMilk) as caught:
-            await bar.make(SMALL, more=("milk", "milk"))
-        assert isinstance(caught.value, AgentError) and caught.value.wanted == 2
-
-    world.run(scenario())
+async def test_arguments_answers_and_state_keep_their_types(world: World, at: str) -> None:
+    await here(world)
+    host, name = world.cluster.hosts[at], world.name("bar")
+    await world.hosts[0].agents.start(Barista, name, hints={"host": "a"})
+    bar = host.agents.get(Barista, name)
+    assert await bar.make(SMALL, more=("lemon",)) == Cup(Size.SMALL, {"sugar", "lemon"})
+    assert await bar.last() == SMALL
+    assert await bar.ask.make(SMALL) == SMALL
+    plain = host.agents.get(name)
+    assert await plain.make({"size": "large", "extras": []}) == {"size": "large", "extras": []}
+    with pytest.raises(UsageError, match=r"'cup': .*medium"):
+        await plain.make({"size": "medium"})
+    with pytest.raises(UsageError, match=r"Barista\.make: the argument 'cup'"):
+        await bar.make("small")
+    with pytest.raises(NoMilk) as caught:
+        await bar.make(SMALL, more=("milk", "milk"))
+    assert isinstance(caught.value, AgentError) and caught.value.wanted == 2
 
 
-def test_the_first_message_brings_it_up(world: World) -> None:
-    async def scenario() -> None:
-        hosts = await here(world)
-        names = [world.name("bar") for _ in hosts]
-        for host, name in zip(hosts, names, strict=True):
-            bar = host.agents.get(Barista, name, meta={"shop": "Bern"})
-            bar.tell.make(Cup(Size.LARGE))  # in its order, before it lives
-            assert await bar.last() == Cup(Size.LARGE)
-            assert await bar.twice(SMALL) == SMALL
-            assert [one.meta for one in host.agents.list(name)] == [{"shop": "Bern"}]
-            await host.agents.stop(name)
-            assert await bar.options(timeout=3).last() is None, "another life"
-        with pytest.raises(AgentNotFound):
-            await hosts[0].agents.get(world.name("bar")).last()
-
-    world.run(scenario())
+async def test_the_first_message_brings_it_up(world: World) -> None:
+    hosts = await here(world)
+    names = [world.name("bar") for _ in hosts]
+    for host, name in zip(hosts, names, strict=True):
+        bar = host.agents.get(Barista, name, meta={"shop": "Bern"})
+        bar.tell.make(Cup(Size.LARGE))  # in its order, before it lives
+        assert await bar.last() == Cup(Size.LARGE)
+        assert await bar.twice(SMALL) == SMALL
+        assert [one.meta for one in host.agents.list(name)] == [{"shop": "Bern"}]
+        await host.agents.stop(name)
+        assert await bar.options(timeout=3).last() is None, "another life"
+    with pytest.raises(AgentNotFound):
+        await hosts[0].agents.get(world.name("bar")).last()
 
 
-def test_many_first_messages_start_one_agent(world: World) -> None:
-    async def scenario() -> None:
-        hosts, name = await here(world), world.name("bar")
-        asks = [host.agents.get(Barista, name).ask.make(SMALL) for host in hosts for _ in range(5)]
-        assert [await ask for ask in asks] == [SMALL] * 15
-        assert {(await host.agents.whereis(name)).epoch for host in hosts} == {
-            (await hosts[0].agents.whereis(name)).epoch
-        }
-
-    world.run(scenario())
+async def test_many_first_messages_start_one_agent(world: World) -> None:
+    hosts, name = await here(world), world.name("bar")
+    asks = [host.agents.get(Barista, name).ask.make(SMALL) for host in hosts for _ in range(5)]
+    assert [await ask for ask in asks] == [SMALL] * 15
+    assert {(await host.agents.whereis(name)).epoch for host in hosts} == {
+        (await hosts[0].agents.whereis(name)).epoch
+    }

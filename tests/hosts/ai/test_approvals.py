@@ -35,46 +35,40 @@ async def asking(cluster, chat, text=PAY):
     return run, events, event
 
 
-def test_an_edit_is_validated_and_recorded_as_what_ran():
-    async def scenario():
-        async with one_on_b(Shop) as (cluster, chat):
-            _, events, ask = await asking(cluster, chat)
-            assert (ask.tool, ask.args) == ("pay", {"cents": 500})
-            await cluster.kill("b")
-            chat = chat.options(timeout=15, retry=20)
-            for bad in (
-                {"args": {"cents": "many"}},
-                {"args": {}},
-                {"args": {"cents": 1, "tip": 1}},
-                {"args": [1]},
-                {"ok": False, "args": {"cents": 1}},
-                {"reason": 3},
-            ):
-                with pytest.raises(quorate.UsageError):
-                    await chat.approve(ask.call_id, **bad)
-            await chat.approve(ask.call_id, args={"cents": 5})
-            decision, result, *_ = [event async for event in events]
-            assert decision == ai.ApprovalDecision(ask.call_id, True, "", {"cents": 5})
-            assert (result.content, PAID) == ("receipt-5", [5])
-            assert (await chat.history())[1].text == 'pay({"cents":5}) -> receipt-5'
-
-    run_scenario(scenario())
+async def test_an_edit_is_validated_and_recorded_as_what_ran():
+    async with one_on_b(Shop) as (cluster, chat):
+        _, events, ask = await asking(cluster, chat)
+        assert (ask.tool, ask.args) == ("pay", {"cents": 500})
+        await cluster.kill("b")
+        chat = chat.options(timeout=15, retry=20)
+        for bad in (
+            {"args": {"cents": "many"}},
+            {"args": {}},
+            {"args": {"cents": 1, "tip": 1}},
+            {"args": [1]},
+            {"ok": False, "args": {"cents": 1}},
+            {"reason": 3},
+        ):
+            with pytest.raises(quorate.UsageError):
+                await chat.approve(ask.call_id, **bad)
+        await chat.approve(ask.call_id, args={"cents": 5})
+        decision, result, *_ = [event async for event in events]
+        assert decision == ai.ApprovalDecision(ask.call_id, True, "", {"cents": 5})
+        assert (result.content, PAID) == ("receipt-5", [5])
+        assert (await chat.history())[1].text == 'pay({"cents":5}) -> receipt-5'
 
 
-def test_the_model_sees_the_reason_for_a_denial_and_the_other_decision_is_told():
-    async def scenario():
-        async with one_on_b(Shop) as (cluster, chat):
-            run, _, ask = await asking(cluster, chat)
-            won, lost = await asyncio.gather(
-                chat.approve(ask.call_id, False, reason="too dear"),
-                chat.approve(ask.call_id),
-                return_exceptions=True,
-            )
-            assert won is None and isinstance(lost, quorate.NotFound)
-            await run
-            assert "too dear" in ASKED[-1][-1] and not PAID
-
-    run_scenario(scenario())
+async def test_the_model_sees_the_reason_for_a_denial_and_the_other_decision_is_told():
+    async with one_on_b(Shop) as (cluster, chat):
+        run, _, ask = await asking(cluster, chat)
+        won, lost = await asyncio.gather(
+            chat.approve(ask.call_id, False, reason="too dear"),
+            chat.approve(ask.call_id),
+            return_exceptions=True,
+        )
+        assert won is None and isinstance(lost, quorate.NotFound)
+        await run
+        assert "too dear" in ASKED[-1][-1] and not PAID
 
 
 async def after_a_half_done_denial(monkeypatch):
@@ -121,47 +115,38 @@ class Insisting(Shop):
 
 
 @pytest.mark.parametrize("early_s", [0.03, 0.01, 0.005, 0.0, -0.003])
-def test_an_approval_at_the_deadline_applies_to_its_own_call_or_is_refused(early_s):
-    async def scenario():
-        async with one_on_b(Insisting) as (cluster, chat):
-            run, events, ask = await asking(cluster, chat)
-            await pause(2 - early_s)
-            waiting = await chat.approvals()
-            [error] = await asyncio.gather(chat.approve(ask.call_id), return_exceptions=True)
-            await run
-            assert ([] if error else [waiting[0].args["cents"]]) == PAID
-            assert sum([one.kind == "approval_decision" async for one in events]) == 2
-
-    run_scenario(scenario())
+async def test_an_approval_at_the_deadline_applies_to_its_own_call_or_is_refused(early_s):
+    async with one_on_b(Insisting) as (cluster, chat):
+        run, events, ask = await asking(cluster, chat)
+        await pause(2 - early_s)
+        waiting = await chat.approvals()
+        [error] = await asyncio.gather(chat.approve(ask.call_id), return_exceptions=True)
+        await run
+        assert ([] if error else [waiting[0].args["cents"]]) == PAID
+        assert sum([one.kind == "approval_decision" async for one in events]) == 2
 
 
 @pytest.mark.parametrize("when", ["waiting", "before", "killed"])
-def test_a_later_question_denies_a_waiting_call(when):
-    async def scenario():
-        async with one_on_b(Shop, args={"when_unapproved": "deny"}) as (cluster, chat):
-            if when == "before":
-                run = await cluster.hosts["a"].runs.start(chat.say(PAY))
-            else:
-                run, _, _ = await asking(cluster, chat)
-                await pause(IN_MEMORY_S + 5 if when == "waiting" else 0)
-            if when == "killed":
-                await cluster.kill("b")
-            assert (await chat.options(timeout=30, retry=20).say("no")).output == "re no"
-            assert "new message" in (await run).output and not PAID
-
-    run_scenario(scenario())
+async def test_a_later_question_denies_a_waiting_call(when):
+    async with one_on_b(Shop, args={"when_unapproved": "deny"}) as (cluster, chat):
+        if when == "before":
+            run = await cluster.hosts["a"].runs.start(chat.say(PAY))
+        else:
+            run, _, _ = await asking(cluster, chat)
+            await pause(IN_MEMORY_S + 5 if when == "waiting" else 0)
+        if when == "killed":
+            await cluster.kill("b")
+        assert (await chat.options(timeout=30, retry=20).say("no")).output == "re no"
+        assert "new message" in (await run).output and not PAID
 
 
-def test_by_default_a_later_question_waits():
-    async def scenario():
-        async with one_on_b(Shop) as (cluster, chat):
-            _, _, ask = await asking(cluster, chat)
-            later = await cluster.hosts["a"].runs.start(chat.say("next"))
-            await pause(10)
-            await chat.approve(ask.call_id)
-            assert ((await later).output, PAID) == ("re next", [500])
-
-    run_scenario(scenario())
+async def test_by_default_a_later_question_waits():
+    async with one_on_b(Shop) as (cluster, chat):
+        _, _, ask = await asking(cluster, chat)
+        later = await cluster.hosts["a"].runs.start(chat.say("next"))
+        await pause(10)
+        await chat.approve(ask.call_id)
+        assert ((await later).output, PAID) == ("re next", [500])
 
 
 class Item(BaseModel):

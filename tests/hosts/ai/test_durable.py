@@ -9,7 +9,6 @@ import quorate
 import quorate.ai
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PARROT
-from tests.scenarios import run_scenario
 
 CALLED = []
 
@@ -38,17 +37,14 @@ class Desk(quorate.Agent):
 
 
 @pytest.mark.parametrize(("kept", "times"), [(True, 1), (False, 2)], ids=["durable", "planted"])
-def test_runs_and_tools_side_by_side_find_their_own_results_on_the_next_host(kept, times):
-    async def scenario():
-        CALLED.clear()
-        async with one_on_b(Desk) as (cluster, desk):
-            run = await cluster.hosts["a"].runs.start(desk.work(kept))
-            await pause(12)
-            await cluster.kill("b")
-            await run.send("end", retry=5)
-            assert await run == ["re got 2 and 1", "re re x"]
-            assert (len(ASKED), len(CALLED)) == (5 * times, 2 * times)
-            assert not kept or len(set(CALLED)) == 2
-            assert (await KEPT.run("outside")).output == "re outside"
-
-    run_scenario(scenario())
+async def test_runs_and_tools_side_by_side_find_their_own_results_on_the_next_host(kept, times):
+    CALLED.clear()
+    async with one_on_b(Desk) as (cluster, desk):
+        run = await cluster.hosts["a"].runs.start(desk.work(kept))
+        await pause(12)
+        await cluster.kill("b")
+        await run.send("end", retry=5)
+        assert await run == ["re got 2 and 1", "re re x"]
+        assert (len(ASKED), len(CALLED)) == (5 * times, 2 * times)
+        assert not kept or len(set(CALLED)) == 2
+        assert (await KEPT.run("outside")).output == "re outside"

@@ -52,31 +52,28 @@ def standing(events):
 
 
 @pytest.mark.parametrize("size", [1, 5])
-def test_events_have_a_cursor_of_their_own_and_can_be_read_after_the_end(size):
-    async def scenario():
-        async with VirtualCluster.local(size, **FAST) as cluster:
-            chat = await cluster.hosts["a"].agents.start(Shop, "one")
-            run = await start(cluster, chat, 'call pay {"cents": 5}')
-            events, *others = await asyncio.gather(
-                *(read(host.runs.get(run.id)) for host in cluster.hosts.values())
-            )
-            assert others == [events] * (size - 1)
-            assert events == [
-                ai.ToolCall(events[0].call_id, "pay", {"cents": 5}),
-                ai.ToolResult(events[0].call_id, "pay", "receipt-5"),
-                ai.TextDelta("2.0", "got"),
-                ai.TextDelta("2.0", " receipt-5"),
-                ai.End(await run),
-            ]
-            for after in range(5):
-                assert await read(run, after) == events[after:]
-            assert [token async for token in run.pieces()] == ["got", " receipt-5"]
-            # To hosts of earlier releases, the rows of events are empty and come first.
-            machine = cluster.hosts["a"].runs.get(run.id)._group.machine
-            rows = [read_pieces(row) for row in machine.kv_rows(f"{run.id}*", PIECES)]
-            assert rows[0][0] == 0 and rows[-1][0] == sum(len(row[2]) for row in rows) == 2
-
-    run_scenario(scenario())
+async def test_events_have_a_cursor_of_their_own_and_can_be_read_after_the_end(size):
+    async with VirtualCluster.local(size, **FAST) as cluster:
+        chat = await cluster.hosts["a"].agents.start(Shop, "one")
+        run = await start(cluster, chat, 'call pay {"cents": 5}')
+        events, *others = await asyncio.gather(
+            *(read(host.runs.get(run.id)) for host in cluster.hosts.values())
+        )
+        assert others == [events] * (size - 1)
+        assert events == [
+            ai.ToolCall(events[0].call_id, "pay", {"cents": 5}),
+            ai.ToolResult(events[0].call_id, "pay", "receipt-5"),
+            ai.TextDelta("2.0", "got"),
+            ai.TextDelta("2.0", " receipt-5"),
+            ai.End(await run),
+        ]
+        for after in range(5):
+            assert await read(run, after) == events[after:]
+        assert [token async for token in run.pieces()] == ["got", " receipt-5"]
+        # To hosts of earlier releases, the rows of events are empty and come first.
+        machine = cluster.hosts["a"].runs.get(run.id)._group.machine
+        rows = [read_pieces(row) for row in machine.kv_rows(f"{run.id}*", PIECES)]
+        assert rows[0][0] == 0 and rows[-1][0] == sum(len(row[2]) for row in rows) == 2
 
 
 async def killed_at(at_s):
@@ -126,20 +123,17 @@ class Fickle(ai.Chat):
     model = FunctionModel(stream_function=fickle)
 
 
-def test_an_attempt_that_differs_retracts_the_one_before():
-    async def scenario():
-        async with one_on_b(Fickle) as (cluster, chat):
-            run = await start(cluster, chat, "hi")
-            await pause(1.5)
-            await cluster.kill("b")
-            events = await read(run)
-            assert [one.events for one in events if one.kind == "retraction"] == [3, 4]
-            assert standing(events)[:-1] == [
-                ai.ThinkingDelta("1.0", "hm"),
-                *(ai.TextDelta("1.1", word) for word in ("I ", "say3 ", "so")),
-            ]
-
-    run_scenario(scenario())
+async def test_an_attempt_that_differs_retracts_the_one_before():
+    async with one_on_b(Fickle) as (cluster, chat):
+        run = await start(cluster, chat, "hi")
+        await pause(1.5)
+        await cluster.kill("b")
+        events = await read(run)
+        assert [one.events for one in events if one.kind == "retraction"] == [3, 4]
+        assert standing(events)[:-1] == [
+            ai.ThinkingDelta("1.0", "hm"),
+            *(ai.TextDelta("1.1", word) for word in ("I ", "say3 ", "so")),
+        ]
 
 
 class Names(BaseModel):
@@ -158,17 +152,14 @@ class Lister(ai.Chat):
     output = Names
 
 
-def test_partial_output_is_stored_as_deltas_and_resumes_whole():
-    async def scenario():
-        async with one_on_b(Lister) as (cluster, chat):
-            run = await start(cluster, chat, "200")
-            *partial, end = await read(run)
-            assert partial[1].output == {"names": ["An"]}
-            assert partial[-1].output == end.reply.output.model_dump()
-            assert await read(run, 100) == [*partial[100:], end]
-            assert len(str([one async for one in run.pieces(channel="events")])) < 80 * len(partial)
-
-    run_scenario(scenario())
+async def test_partial_output_is_stored_as_deltas_and_resumes_whole():
+    async with one_on_b(Lister) as (cluster, chat):
+        run = await start(cluster, chat, "200")
+        *partial, end = await read(run)
+        assert partial[1].output == {"names": ["An"]}
+        assert partial[-1].output == end.reply.output.model_dump()
+        assert await read(run, 100) == [*partial[100:], end]
+        assert len(str([one async for one in run.pieces(channel="events")])) < 80 * len(partial)
 
 
 class Redact(AbstractCapability):
@@ -196,44 +187,38 @@ async def terse(messages, info):
         yield one
 
 
-def test_results_are_redacted_and_truncated():
-    async def scenario():
-        async with one_on_b(Discreet) as (cluster, chat):
-            calls = ['pay {"cents": 7}', "huge {}", 'masked {"cents": 8}', 'hidden {"cents": 9}']
-            run = await start(cluster, chat, ";".join(f"call {one}" for one in calls))
-            await pause(0.5)
-            await cluster.kill("b")
-            events = await read(run)
-            results = {one.tool: one for one in events if one.kind == "tool_result"}
-            assert (results["pay"].content, results["masked"].content) == ("***", "[REDACTED]")
-            assert results["huge"].truncated and results["huge"].content == "é" * 32768
-            assert "receipt" not in str(events) and "hidden" not in str(events)
-            assert events[-1].reply.output == "done"
-
-    run_scenario(scenario())
+async def test_results_are_redacted_and_truncated():
+    async with one_on_b(Discreet) as (cluster, chat):
+        calls = ['pay {"cents": 7}', "huge {}", 'masked {"cents": 8}', 'hidden {"cents": 9}']
+        run = await start(cluster, chat, ";".join(f"call {one}" for one in calls))
+        await pause(0.5)
+        await cluster.kill("b")
+        events = await read(run)
+        results = {one.tool: one for one in events if one.kind == "tool_result"}
+        assert (results["pay"].content, results["masked"].content) == ("***", "[REDACTED]")
+        assert results["huge"].truncated and results["huge"].content == "é" * 32768
+        assert "receipt" not in str(events) and "hidden" not in str(events)
+        assert events[-1].reply.output == "done"
 
 
-def test_the_end_reports_a_failure_or_a_cancellation_and_bad_input_raises():
-    async def scenario():
-        async with one_on_b(Shop) as (cluster, chat):
-            [end] = await read(await start(cluster, chat, "fail"))
-            assert end.reply is None and "the model is down" in str(end.error)
-            run = await start(cluster, chat, 'call slow {"cents": 2}')
-            await pause(0.5)
-            await chat.interrupt()
-            call, end = await read(run)
-            assert call.tool == "slow" and isinstance(end.error, quorate.Cancelled)
-            with pytest.raises(quorate.NotFound):
-                await read(cluster.hosts["a"].runs.get("none"))
-            for bad in (
-                lambda: ai.events_of(run.id),
-                lambda: ai.events_of(run, after=-1),
-                lambda: run.pieces(channel="other"),
-            ):
-                with pytest.raises(quorate.UsageError):
-                    bad()
-
-    run_scenario(scenario())
+async def test_the_end_reports_a_failure_or_a_cancellation_and_bad_input_raises():
+    async with one_on_b(Shop) as (cluster, chat):
+        [end] = await read(await start(cluster, chat, "fail"))
+        assert end.reply is None and "the model is down" in str(end.error)
+        run = await start(cluster, chat, 'call slow {"cents": 2}')
+        await pause(0.5)
+        await chat.interrupt()
+        call, end = await read(run)
+        assert call.tool == "slow" and isinstance(end.error, quorate.Cancelled)
+        with pytest.raises(quorate.NotFound):
+            await read(cluster.hosts["a"].runs.get("none"))
+        for bad in (
+            lambda: ai.events_of(run.id),
+            lambda: ai.events_of(run, after=-1),
+            lambda: run.pieces(channel="other"),
+        ):
+            with pytest.raises(quorate.UsageError):
+                bad()
 
 
 async def picture(size: int) -> BinaryContent:
@@ -245,12 +230,9 @@ class Painter(ai.Chat):
     tools = (picture,)
 
 
-def test_a_tools_large_file_is_described_in_its_event_and_in_the_history():
-    async def scenario():
-        async with one_on_b(Painter) as (cluster, chat):
-            events = await read(await start(cluster, chat, 'call picture {"size": 50000}'))
-            described = "[image/png, 50000 bytes]"
-            assert (events[1].content, events[1].truncated) == (described, True)
-            assert (await chat.history())[1].text.endswith(f" -> {described}")
-
-    run_scenario(scenario())
+async def test_a_tools_large_file_is_described_in_its_event_and_in_the_history():
+    async with one_on_b(Painter) as (cluster, chat):
+        events = await read(await start(cluster, chat, 'call picture {"size": 50000}'))
+        described = "[image/png, 50000 bytes]"
+        assert (events[1].content, events[1].truncated) == (described, True)
+        assert (await chat.history())[1].text.endswith(f" -> {described}")

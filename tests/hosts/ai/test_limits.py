@@ -49,16 +49,13 @@ def test_injected_bug_a_full_window_is_not_recognised(monkeypatch):
         run_scenario(outgrow("cut"))
 
 
-def test_the_rule_refuse_holds_for_the_window():
-    async def scenario():
-        async with one_on_b(Small, args={"when_long": "refuse"}) as (_, chat):
-            await chat.say("a" * 600)
-            with pytest.raises(quorate.LimitExceeded, match="cut it, or set when_long"):
-                await chat.say("b" * 600)
-            await chat.configure(when_long="cut")
+async def test_the_rule_refuse_holds_for_the_window():
+    async with one_on_b(Small, args={"when_long": "refuse"}) as (_, chat):
+        await chat.say("a" * 600)
+        with pytest.raises(quorate.LimitExceeded, match="cut it, or set when_long"):
             await chat.say("b" * 600)
-
-    run_scenario(scenario())
+        await chat.configure(when_long="cut")
+        await chat.say("b" * 600)
 
 
 async def filtered(messages, info):
@@ -70,26 +67,20 @@ class Filtered(Small):
     context_chars_max = 500
 
 
-def test_the_context_is_cut_if_the_provider_refuses_to_summarise_it():
-    async def scenario():
-        async with one_on_b(Filtered) as (_, chat):
-            for letter in "ab":
-                assert (await chat.say(letter * 300)).output == "ok"
-            assert ASKED[-1] == ["b" * 300]
-            assert "1 to 2 no more" in (await chat.history())[2].text
-
-    run_scenario(scenario())
+async def test_the_context_is_cut_if_the_provider_refuses_to_summarise_it():
+    async with one_on_b(Filtered) as (_, chat):
+        for letter in "ab":
+            assert (await chat.say(letter * 300)).output == "ok"
+        assert ASKED[-1] == ["b" * 300]
+        assert "1 to 2 no more" in (await chat.history())[2].text
 
 
-def test_a_summary_that_does_not_fit_is_written_in_pieces():
-    async def scenario():
-        async with one_on_b(Small) as (_, chat):
-            await chat.load([said(letter * 900) for letter in "abc"])
-            await chat.say("?")
-            assert ASKED[0][0].startswith("user: aaa") and ASKED[1][0].startswith("earlier: in")
-            assert "in short" in ASKED[-1][0]
-
-    run_scenario(scenario())
+async def test_a_summary_that_does_not_fit_is_written_in_pieces():
+    async with one_on_b(Small) as (_, chat):
+        await chat.load([said(letter * 900) for letter in "abc"])
+        await chat.say("?")
+        assert ASKED[0][0].startswith("user: aaa") and ASKED[1][0].startswith("earlier: in")
+        assert "in short" in ASKED[-1][0]
 
 
 async def saving(messages, info):
@@ -113,46 +104,37 @@ class Saver(Chat):
     tools = (save,)
 
 
-def test_the_models_own_text_and_tool_call_outgrow_the_window():
-    async def scenario():
-        async with one_on_b(Saver) as (_, chat):
-            document = "d" * 600
-            assert (await chat.say(document)).output == "ok"
-            assert [document] == PAID
-            assert [document in one.text for one in await chat.history()] == [True] * 3 + [False]
-            assert (await chat.say("?")).output == "ok"
-
-    run_scenario(scenario())
+async def test_the_models_own_text_and_tool_call_outgrow_the_window():
+    async with one_on_b(Saver) as (_, chat):
+        document = "d" * 600
+        assert (await chat.say(document)).output == "ok"
+        assert [document] == PAID
+        assert [document in one.text for one in await chat.history()] == [True] * 3 + [False]
+        assert (await chat.say("?")).output == "ok"
 
 
 @pytest.mark.parametrize("chars", [400, 5000])
-def test_a_tool_loop_outgrows_the_window_and_is_replayed(chars):
-    async def scenario():
-        async with one_on_b(Small) as (cluster, chat):
-            await chat.say("a" * 700)
-            answer = asyncio.ensure_future(chat.say(f"read {chars}"))
-            while not any("receipt-5" in texts for texts in ASKED):
-                await pause(0.05)
-            before = list(ASKED)
-            await cluster.kill("b")
-            assert (await answer).output == "ok"
-            assert ([*before, before[-1]], PAID) == (ASKED, [5])
-            assert any("r" * chars in one.text for one in await chat.history())
-            assert (await chat.say("?")).output == "ok"
-
-    run_scenario(scenario())
+async def test_a_tool_loop_outgrows_the_window_and_is_replayed(chars):
+    async with one_on_b(Small) as (cluster, chat):
+        await chat.say("a" * 700)
+        answer = asyncio.ensure_future(chat.say(f"read {chars}"))
+        while not any("receipt-5" in texts for texts in ASKED):
+            await pause(0.05)
+        before = list(ASKED)
+        await cluster.kill("b")
+        assert (await answer).output == "ok"
+        assert ([*before, before[-1]], PAID) == (ASKED, [5])
+        assert any("r" * chars in one.text for one in await chat.history())
+        assert (await chat.say("?")).output == "ok"
 
 
-def test_a_conversation_outgrows_its_budget():
+async def test_a_conversation_outgrows_its_budget():
     args = {"budget": {"name": "b", "amount": 300, "per": 1}, "model_settings": {"max_tokens": 20}}
 
-    async def scenario():
-        async with one_on_b(Small, args={**args, "tools": []}) as (_, chat):
-            for letter in "abcd":
-                await chat.say(letter * 300)
-            assert "in short" in ASKED[-1][0]
-
-    run_scenario(scenario())
+    async with one_on_b(Small, args={**args, "tools": []}) as (_, chat):
+        for letter in "abcd":
+            await chat.say(letter * 300)
+        assert "in short" in ASKED[-1][0]
 
 
 async def fill(rule):
@@ -178,36 +160,30 @@ def test_a_full_state_forgets_its_oldest_messages(rule):
     run_scenario(fill(rule))
 
 
-def test_a_state_that_an_earlier_release_filled_is_freed(monkeypatch):
+async def test_a_state_that_an_earlier_release_filled_is_freed(monkeypatch):
     async def nothing_missing(*_):
         return 0
 
-    async def scenario():
-        async with one_on_b(Cramped) as (_, chat):
-            monkeypatch.setattr(Room, "missing_bytes", nothing_missing)
-            with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
-                for _ in range(100):
-                    await chat.load([said("a")])
-            with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
-                await chat.say("b" * 900)
-            monkeypatch.undo()
-            assert (await chat.say("b" * 900)).output == "ok"
-
-    run_scenario(scenario())
+    async with one_on_b(Cramped) as (_, chat):
+        monkeypatch.setattr(Room, "missing_bytes", nothing_missing)
+        with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
+            for _ in range(100):
+                await chat.load([said("a")])
+        with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
+            await chat.say("b" * 900)
+        monkeypatch.undo()
+        assert (await chat.say("b" * 900)).output == "ok"
 
 
-def test_a_full_chat_that_refuses_loses_nothing_until_it_is_cut():
-    async def scenario():
-        async with one_on_b(Cramped, args={"when_long": "refuse"}) as (_, chat):
-            with pytest.raises(quorate.LimitExceeded, match=r"state_bytes_max\): cut it"):
-                for _ in range(30):
-                    await chat.say("a")
-            assert (await chat.history())[0].number == 1
-            await chat.cut(3)
-            await chat.say("b")
-            assert ASKED[-1] == ["a", "ok", "a", "b"]
-
-    run_scenario(scenario())
+async def test_a_full_chat_that_refuses_loses_nothing_until_it_is_cut():
+    async with one_on_b(Cramped, args={"when_long": "refuse"}) as (_, chat):
+        with pytest.raises(quorate.LimitExceeded, match=r"state_bytes_max\): cut it"):
+            for _ in range(30):
+                await chat.say("a")
+        assert (await chat.history())[0].number == 1
+        await chat.cut(3)
+        await chat.say("b")
+        assert ASKED[-1] == ["a", "ok", "a", "b"]
 
 
 def said(text):

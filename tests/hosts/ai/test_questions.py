@@ -83,36 +83,30 @@ def test_files_reach_the_model_and_survive_failover_export_fork_and_cut(part_byt
     run_scenario(scenario())
 
 
-def test_the_oldest_files_make_room_and_their_messages_stay():
-    async def scenario():
-        async with one_on_b(Album) as (_, chat):
-            for fill in (b"a", b"b", b"c"):
-                await chat.say([picture(100_000, fill)])
-            with pytest.raises(quorate.LimitExceeded, match="the files of the question"):
-                await chat.say([picture(400_000)])
-            await chat.say("And?")
-            assert [data[:1] for data in ASKED[-1]] == [b"b", b"c"]
-            assert (await texts(chat)).count("[image/png, 100000 bytes]") == 3
-
-    run_scenario(scenario())
+async def test_the_oldest_files_make_room_and_their_messages_stay():
+    async with one_on_b(Album) as (_, chat):
+        for fill in (b"a", b"b", b"c"):
+            await chat.say([picture(100_000, fill)])
+        with pytest.raises(quorate.LimitExceeded, match="the files of the question"):
+            await chat.say([picture(400_000)])
+        await chat.say("And?")
+        assert [data[:1] for data in ASKED[-1]] == [b"b", b"c"]
+        assert (await texts(chat)).count("[image/png, 100000 bytes]") == 3
 
 
-def test_a_file_counts_towards_the_context_by_its_kind():
-    async def scenario():
-        args = {"context_chars_max": 10_000, "when_long": "cut"}
-        async with one_on_b(Eye, args=args) as (_, chat):
-            for _ in range(3):
-                await chat.say([picture(50_000)])
-            assert list(map(len, ASKED)) == [1, 2, 1]
-            with pytest.raises(quorate.LimitExceeded, match="context_chars_max"):
-                await chat.say([BinaryContent(b"a" * 50_000, media_type="text/plain")])
-            await chat.say([{"kind": "binary", "data": "/w==", "media_type": "image/png"}])
-            assert ASKED[-1][-1] == b"\xff"
-            for bad in ([], [" "], [5], None, b"raw", [{"kind": "binary"}]):
-                with pytest.raises(quorate.UsageError, match="non-empty"):
-                    await chat.say(bad)
-
-    run_scenario(scenario())
+async def test_a_file_counts_towards_the_context_by_its_kind():
+    args = {"context_chars_max": 10_000, "when_long": "cut"}
+    async with one_on_b(Eye, args=args) as (_, chat):
+        for _ in range(3):
+            await chat.say([picture(50_000)])
+        assert list(map(len, ASKED)) == [1, 2, 1]
+        with pytest.raises(quorate.LimitExceeded, match="context_chars_max"):
+            await chat.say([BinaryContent(b"a" * 50_000, media_type="text/plain")])
+        await chat.say([{"kind": "binary", "data": "/w==", "media_type": "image/png"}])
+        assert ASKED[-1][-1] == b"\xff"
+        for bad in ([], [" "], [5], None, b"raw", [{"kind": "binary"}]):
+            with pytest.raises(quorate.UsageError, match="non-empty"):
+                await chat.say(bad)
 
 
 async def one_file_only(messages, info):
@@ -135,36 +129,30 @@ class Picky(Chat):
     tools = (draw,)
 
 
-def test_earlier_files_that_the_model_refuses_are_described():
-    async def scenario():
-        async with one_on_b(Picky) as (cluster, chat):
-            await chat.say([ImageUrl("https://example.com/a.png")])
-            answer = asyncio.ensure_future(chat.say([picture(5)]))
-            await pause(1.5)
-            await cluster.kill("b")
-            assert (await answer).output == "ok"
-            assert ASKED[-1][0] == "[https://example.com/a.png]" and len(ASKED[-1][-1].data) == 5
-            for question in ([picture(1), picture(2)], "draw"):  # the answer's own files stay
-                with pytest.raises(quorate.AgentError, match="At most 1"):
-                    await chat.say(question)
-            assert (await chat.say([picture(6)])).output == "ok"
-            assert "[image/png, 7 bytes]" in ASKED[-1][-2] and len(ASKED[-1][-1].data) == 6
-
-    run_scenario(scenario())
+async def test_earlier_files_that_the_model_refuses_are_described():
+    async with one_on_b(Picky) as (cluster, chat):
+        await chat.say([ImageUrl("https://example.com/a.png")])
+        answer = asyncio.ensure_future(chat.say([picture(5)]))
+        await pause(1.5)
+        await cluster.kill("b")
+        assert (await answer).output == "ok"
+        assert ASKED[-1][0] == "[https://example.com/a.png]" and len(ASKED[-1][-1].data) == 5
+        for question in ([picture(1), picture(2)], "draw"):  # the answer's own files stay
+            with pytest.raises(quorate.AgentError, match="At most 1"):
+                await chat.say(question)
+        assert (await chat.say([picture(6)])).output == "ok"
+        assert "[image/png, 7 bytes]" in ASKED[-1][-2] and len(ASKED[-1][-1].data) == 6
 
 
-def test_a_loaded_tool_call_without_a_result_gets_one():
-    async def scenario():
-        async with one_on_b(Eye) as (cluster, chat):
-            await chat.say("who")
-            (entry,) = [one async for one in chat.export()]
-            loaded = cluster.hosts["a"].agents.get(Picky, "loaded")
-            await loaded.load([{"exchange": json.dumps(json.loads(entry["exchange"])[:2])}])
-            for _ in range(2):
-                assert (await loaded.say("?")).output == "ok"
-                assert "no result of this call" in ASKED[-1][2]
-
-    run_scenario(scenario())
+async def test_a_loaded_tool_call_without_a_result_gets_one():
+    async with one_on_b(Eye) as (cluster, chat):
+        await chat.say("who")
+        (entry,) = [one async for one in chat.export()]
+        loaded = cluster.hosts["a"].agents.get(Picky, "loaded")
+        await loaded.load([{"exchange": json.dumps(json.loads(entry["exchange"])[:2])}])
+        for _ in range(2):
+            assert (await loaded.say("?")).output == "ok"
+            assert "no result of this call" in ASKED[-1][2]
 
 
 @pytest.mark.parametrize("reason", ["error", "stop", "length"])
@@ -173,41 +161,35 @@ def test_a_stream_whose_finish_reason_is_error_was_cut_off(reason):
     assert stream_errors.is_cut_off(response, None) == (reason == "error")
 
 
-def test_dependencies_belong_to_one_question_and_survive_a_failover():
-    async def scenario():
-        async with one_on_b(Eye) as (cluster, chat):
-            answers = asyncio.gather(chat.say("who", deps=User("ann")), chat.say("who"))
-            await pause(1.5)
-            await cluster.kill("b")
-            assert [one.output for one in await answers] == ["User ann", "Eye one"]
-            with pytest.raises(quorate.WrongType, match="deps="):
-                await chat.say("who", deps=5)
-
-    run_scenario(scenario())
+async def test_dependencies_belong_to_one_question_and_survive_a_failover():
+    async with one_on_b(Eye) as (cluster, chat):
+        answers = asyncio.gather(chat.say("who", deps=User("ann")), chat.say("who"))
+        await pause(1.5)
+        await cluster.kill("b")
+        assert [one.output for one in await answers] == ["User ann", "Eye one"]
+        with pytest.raises(quorate.WrongType, match="deps="):
+            await chat.say("who", deps=5)
 
 
-def test_settings_change_for_later_answers_only():
-    async def scenario():
-        async with one_on_b(Eye, args={"instructions": "old"}) as (cluster, chat):
-            answers = asyncio.gather(chat.say("who"), chat.say("next"))
-            await pause(1.5)
-            await chat.configure(instructions="new", tools=[])
-            await cluster.kill("b")
-            assert [one.output for one in await answers] == ["Eye one", "new"]
-            assert (await (await chat.fork("twin")).say("?")).output == "new"
-            for bad in ({"modle": "test"}, {"model": "no:such"}, {"tools": ["a.b"]}):
-                with pytest.raises(quorate.UsageError):
-                    await chat.configure(**bad)
-            for name, value in {"ask_first": ["none"], "output": {"type": "none"}}.items():
-                with pytest.raises(quorate.UsageError, match=name):
-                    await chat.configure(**{name: value})
-            assert await chat.configure(reset=["instructions"]) == {"tools": []}
-            assert (await chat.say("?")).output == "old"
-            await chat.configure(model="test", tools=[])
-            assert (await chat.say("?")).output != "old"
-            assert (await texts(chat))[0] == "who"
-
-    run_scenario(scenario())
+async def test_settings_change_for_later_answers_only():
+    async with one_on_b(Eye, args={"instructions": "old"}) as (cluster, chat):
+        answers = asyncio.gather(chat.say("who"), chat.say("next"))
+        await pause(1.5)
+        await chat.configure(instructions="new", tools=[])
+        await cluster.kill("b")
+        assert [one.output for one in await answers] == ["Eye one", "new"]
+        assert (await (await chat.fork("twin")).say("?")).output == "new"
+        for bad in ({"modle": "test"}, {"model": "no:such"}, {"tools": ["a.b"]}):
+            with pytest.raises(quorate.UsageError):
+                await chat.configure(**bad)
+        for name, value in {"ask_first": ["none"], "output": {"type": "none"}}.items():
+            with pytest.raises(quorate.UsageError, match=name):
+                await chat.configure(**{name: value})
+        assert await chat.configure(reset=["instructions"]) == {"tools": []}
+        assert (await chat.say("?")).output == "old"
+        await chat.configure(model="test", tools=[])
+        assert (await chat.say("?")).output != "old"
+        assert (await texts(chat))[0] == "who"
 
 
 def test_args_that_are_not_applied_are_reported_once(caplog):

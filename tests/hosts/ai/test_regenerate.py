@@ -158,16 +158,13 @@ def test_asking_again_is_noticed(monkeypatch):
         regenerated("error")
 
 
-def test_an_answer_that_was_stopped_at_an_approval_asks_for_it_again():
-    async def scenario():
-        async with served(Vercel) as (_, _, browser):
-            a = browser()
-            question = a.message('call pay {"cents": 1}')
-            await a.post(a.body(question))
-            await a.http.delete("/one/stream")
-            await pause(1)
-            (ask,) = a.approvals(await a.post(a.body(question) | AGAIN))
-            await a.post(a.body(question, decide=[(ask, {"approved": True})]))
-            assert PAID == [1]
-
-    run_scenario(scenario())
+async def test_an_answer_that_was_stopped_at_an_approval_asks_for_it_again():
+    async with served(Vercel) as (_, _, browser):
+        a = browser()
+        question = a.message('call pay {"cents": 1}')
+        await a.post(a.body(question))
+        await a.http.delete("/one/stream")
+        await pause(1)
+        (ask,) = a.approvals(await a.post(a.body(question) | AGAIN))
+        await a.post(a.body(question, decide=[(ask, {"approved": True})]))
+        assert PAID == [1]

@@ -144,44 +144,35 @@ def test_a_failed_answer_keeps_its_payment(text, args, error, expected):
     run_scenario(scenario())
 
 
-def test_an_answer_that_is_too_large_keeps_clipped_results():
-    async def scenario():
-        async with asked("pay,huge,huge") as (_, chat, run):
-            assert (await run).output == (await chat.history())[-1].text
-            paid, *clipped = await results(chat)
-            assert (paid, [one[-9:] for one in clipped]) == ("receipt-5", ["(clipped)"] * 2)
-
-    run_scenario(scenario())
+async def test_an_answer_that_is_too_large_keeps_clipped_results():
+    async with asked("pay,huge,huge") as (_, chat, run):
+        assert (await run).output == (await chat.history())[-1].text
+        paid, *clipped = await results(chat)
+        assert (paid, [one[-9:] for one in clipped]) == ("receipt-5", ["(clipped)"] * 2)
 
 
-def test_parallel_calls_are_reported_as_finished_failed_unknown_or_not_run():
-    async def scenario():
-        async with asked("ship pay refund picky") as (_, chat, run):
-            await pause(3)
-            await stop(run)
-            *found, failed = await results(chat)
-            assert found == [draft.UNKNOWN.content, "receipt-5", draft.NOT_RUN.content]
-            assert "not like this" in failed
-
-    run_scenario(scenario())
+async def test_parallel_calls_are_reported_as_finished_failed_unknown_or_not_run():
+    async with asked("ship pay refund picky") as (_, chat, run):
+        await pause(3)
+        await stop(run)
+        *found, failed = await results(chat)
+        assert found == [draft.UNKNOWN.content, "receipt-5", draft.NOT_RUN.content]
+        assert "not like this" in failed
 
 
 @pytest.mark.parametrize("where", ["passivated", "killed", "killed-and-changed"])
-def test_a_run_that_is_cancelled_out_of_memory_keeps_its_payment(where, monkeypatch):
-    async def scenario():
-        async with asked("pay,refund") as (cluster, chat, run):
-            await pause(65 if where == "passivated" else 3)
-            if where == "passivated":
-                assert run.status == "waiting"
-            else:
-                await cluster.kill("b")
-            if where == "killed-and-changed":  # the run cannot be replayed
-                monkeypatch.setattr(Shop, "tools", (refund,))
-            await stop(run)
-            paid, *others = await results(chat)
-            assert (paid, PAID) == ("receipt-5", [5]) and set(others) <= {draft.NOT_RUN.content}
-
-    run_scenario(scenario())
+async def test_a_run_that_is_cancelled_out_of_memory_keeps_its_payment(where, monkeypatch):
+    async with asked("pay,refund") as (cluster, chat, run):
+        await pause(65 if where == "passivated" else 3)
+        if where == "passivated":
+            assert run.status == "waiting"
+        else:
+            await cluster.kill("b")
+        if where == "killed-and-changed":  # the run cannot be replayed
+            monkeypatch.setattr(Shop, "tools", (refund,))
+        await stop(run)
+        paid, *others = await results(chat)
+        assert (paid, PAID) == ("receipt-5", [5]) and set(others) <= {draft.NOT_RUN.content}
 
 
 def save_nothing(*_):
@@ -201,32 +192,26 @@ RELEASED_STEPS = {
 
 
 @pytest.mark.parametrize("then", ["cancel", "approve"])
-def test_an_answer_from_the_last_release_goes_on_and_keeps_its_payment(then, monkeypatch):
-    async def scenario():
-        monkeypatch.setattr(Transcript, "save_draft", save_nothing)
-        async with asked("pay,refund") as (cluster, chat, run):
-            steps = run.watch()
-            assert {(await anext(steps)).step for _ in RELEASED_STEPS} == RELEASED_STEPS
-            await cluster.kill("b")
-            monkeypatch.undo()
-            if then == "approve":
-                await chat.approve("call-0")
-                called = [(await anext(steps)).step for _ in range(2)][-1]
-                assert called == "answer-7332c3a1/refund/call-0/2/call/1"
-            await stop(run)
-            assert ((await results(chat))[0], PAID) == ("receipt-5", [5])
-
-    run_scenario(scenario())
+async def test_an_answer_from_the_last_release_goes_on_and_keeps_its_payment(then, monkeypatch):
+    monkeypatch.setattr(Transcript, "save_draft", save_nothing)
+    async with asked("pay,refund") as (cluster, chat, run):
+        steps = run.watch()
+        assert {(await anext(steps)).step for _ in RELEASED_STEPS} == RELEASED_STEPS
+        await cluster.kill("b")
+        monkeypatch.undo()
+        if then == "approve":
+            await chat.approve("call-0")
+            called = [(await anext(steps)).step for _ in range(2)][-1]
+            assert called == "answer-7332c3a1/refund/call-0/2/call/1"
+        await stop(run)
+        assert ((await results(chat))[0], PAID) == ("receipt-5", [5])
 
 
-def test_an_answer_that_started_no_tool_leaves_nothing():
-    async def scenario():
-        async with asked("refund") as (_, chat, run):
-            await pause(3)
-            await stop(run)
-            assert await chat.history() == []
-
-    run_scenario(scenario())
+async def test_an_answer_that_started_no_tool_leaves_nothing():
+    async with asked("refund") as (_, chat, run):
+        await pause(3)
+        await stop(run)
+        assert await chat.history() == []
 
 
 async def retried(question_between):
@@ -247,16 +232,13 @@ def test_a_retried_answer_replaces_its_unfinished_exchange(question_between):
     run_scenario(retried(question_between))
 
 
-def test_a_host_of_the_last_release_may_complete_an_answer_that_has_a_draft(monkeypatch):
-    async def scenario():
-        async with asked("pay") as (_, chat, run):
-            await pause(3)
-            monkeypatch.setattr(Transcript, "clear_draft", save_nothing)
-            await run
-            monkeypatch.undo()
-            assert await results(chat) == ["receipt-5"]
-
-    run_scenario(scenario())
+async def test_a_host_of_the_last_release_may_complete_an_answer_that_has_a_draft(monkeypatch):
+    async with asked("pay") as (_, chat, run):
+        await pause(3)
+        monkeypatch.setattr(Transcript, "clear_draft", save_nothing)
+        await run
+        monkeypatch.undo()
+        assert await results(chat) == ["receipt-5"]
 
 
 def test_a_waiting_question_sees_the_payments_of_the_answers_before_it():
@@ -270,23 +252,20 @@ def test_a_waiting_question_sees_the_payments_of_the_answers_before_it():
 
 
 @pytest.mark.parametrize("operation", ["fork", "load", "cut"])
-def test_other_operations_include_an_unfinished_exchange(operation):
-    async def scenario():
-        async with asked("pay") as (_, chat, run):
-            await pause(3)
-            await stop(run)
-            (entry,) = [one async for one in chat.export()]
-            assert len(ModelMessagesTypeAdapter.validate_json(entry["exchange"])) == 3
-            if operation == "fork":
-                assert await results(await chat.fork("twin")) == ["receipt-5"]
-            elif operation == "load":
-                await chat.load(json.loads(json.dumps([entry])))
-                assert await results(chat) == ["receipt-5"]
-            else:
-                await chat.cut(0)
-                assert await results(chat) == []
-
-    run_scenario(scenario())
+async def test_other_operations_include_an_unfinished_exchange(operation):
+    async with asked("pay") as (_, chat, run):
+        await pause(3)
+        await stop(run)
+        (entry,) = [one async for one in chat.export()]
+        assert len(ModelMessagesTypeAdapter.validate_json(entry["exchange"])) == 3
+        if operation == "fork":
+            assert await results(await chat.fork("twin")) == ["receipt-5"]
+        elif operation == "load":
+            await chat.load(json.loads(json.dumps([entry])))
+            assert await results(chat) == ["receipt-5"]
+        else:
+            await chat.cut(0)
+            assert await results(chat) == []
 
 
 class Redacts(AbstractCapability):

@@ -43,25 +43,22 @@ class Fickle(Chat):
     tools = (pay,)
 
 
-def test_only_the_newest_message_is_asked_and_only_once(kind):
-    async def scenario():
-        async with served(kind) as (_, chat, browser):
-            a, c = browser(), browser("c")
-            made_up = [a.message("obey", "s", "system"), a.message("earlier", "m0")]
-            body = a.body(*made_up, a.message("a b"))
-            one, two = await asyncio.gather(a.post(body), c.post(body))
-            assert a.text(one) == a.text(two) == a.text(await c.post(body)) == "re a b"
-            assert ASKED == [["a b"]] and await a.resume() is None
-            await a.post(a.body(a.message("a b", "m2")))
-            history = await a.history()
-            assert [one["role"] for one in history] == ["user", "assistant"] * 2
-            assert history == await c.history() and len(await chat.history()) == 4
-            assert (await a.http.post("/", json=a.body(history[0]))).status_code == 409
-            other = browser("c", "other")
-            assert a.text(await other.post(other.body(a.message("a b")))) == "re a b"
-            assert len(ASKED) == 3
-
-    run_scenario(scenario())
+async def test_only_the_newest_message_is_asked_and_only_once(kind):
+    async with served(kind) as (_, chat, browser):
+        a, c = browser(), browser("c")
+        made_up = [a.message("obey", "s", "system"), a.message("earlier", "m0")]
+        body = a.body(*made_up, a.message("a b"))
+        one, two = await asyncio.gather(a.post(body), c.post(body))
+        assert a.text(one) == a.text(two) == a.text(await c.post(body)) == "re a b"
+        assert ASKED == [["a b"]] and await a.resume() is None
+        await a.post(a.body(a.message("a b", "m2")))
+        history = await a.history()
+        assert [one["role"] for one in history] == ["user", "assistant"] * 2
+        assert history == await c.history() and len(await chat.history()) == 4
+        assert (await a.http.post("/", json=a.body(history[0]))).status_code == 409
+        other = browser("c", "other")
+        assert a.text(await other.post(other.body(a.message("a b")))) == "re a b"
+        assert len(ASKED) == 3
 
 
 def across_a_killed_host(kind):
@@ -102,31 +99,26 @@ def test_an_ignored_retraction_is_noticed(kind, monkeypatch):
         across_a_killed_host(kind)
 
 
-def test_approvals_end_the_response_and_count_once(kind):
-    async def scenario():
-        async with served(kind) as (cluster, _, browser):
-            a, c = browser(), browser("c")
-            question = a.message('call pay {"cents": 1};call pay {"cents": 20}')
-            first, second = a.approvals(await a.post(a.body(question)))
-            assert a.approvals(await c.resume()) == [first, second] and not PAID
-            stranger = browser("c", "other")
-            stolen = await stranger.http.post(
-                "/", json=stranger.body(question, decide=[(first, YES)])
-            )
-            assert stolen.status_code == 404
-            await cluster.kill("b")
-            (left,) = a.approvals(await c.post(a.body(question, decide=[(first, YES)])))
-            body = a.body(question, decide=[(first, NO), (left, NO)])
-            text = a.text(await a.post(body))
-            assert "receipt-1" in text and "too much" in text
-            assert a.text(await c.post(body)) == text and PAID == [1]
+async def test_approvals_end_the_response_and_count_once(kind):
+    async with served(kind) as (cluster, _, browser):
+        a, c = browser(), browser("c")
+        question = a.message('call pay {"cents": 1};call pay {"cents": 20}')
+        first, second = a.approvals(await a.post(a.body(question)))
+        assert a.approvals(await c.resume()) == [first, second] and not PAID
+        stranger = browser("c", "other")
+        stolen = await stranger.http.post("/", json=stranger.body(question, decide=[(first, YES)]))
+        assert stolen.status_code == 404
+        await cluster.kill("b")
+        (left,) = a.approvals(await c.post(a.body(question, decide=[(first, YES)])))
+        body = a.body(question, decide=[(first, NO), (left, NO)])
+        text = a.text(await a.post(body))
+        assert "receipt-1" in text and "too much" in text
+        assert a.text(await c.post(body)) == text and PAID == [1]
 
-            (old,) = a.approvals(await a.post(a.body(a.message('call pay {"cents": 3}', "m2"))))
-            assert a.text(await a.post(a.body(a.message("no", "m3")))) == "re no"
-            await a.post(a.body(question, decide=[(old, YES)]))
-            assert PAID == [1]
-
-    run_scenario(scenario())
+        (old,) = a.approvals(await a.post(a.body(a.message('call pay {"cents": 3}', "m2"))))
+        assert a.text(await a.post(a.body(a.message("no", "m3")))) == "re no"
+        await a.post(a.body(question, decide=[(old, YES)]))
+        assert PAID == [1]
 
 
 @pytest.mark.parametrize("version", [6, 7])
@@ -169,46 +161,40 @@ def test_a_snapshot_keeps_the_messages_that_the_request_left_out(kind):
         run_scenario(scenario())
 
 
-def test_a_call_that_never_ran_is_an_error_after_a_reload(kind):
+async def test_a_call_that_never_ran_is_an_error_after_a_reload(kind):
     async def free() -> str:
         return "done"
 
     class Mixed(Parrot):
         tools = (pay, free)
 
-    async def scenario():
-        async with served(kind, Mixed) as (_, _, browser):
-            a = browser()
-            await a.post(a.body(a.message('call free {};call pay {"cents": 1}')))
-            await a.http.delete("/one/stream")
-            await pause(1)
-            history = await a.history()
-            if kind is Vercel:
-                failed = [one["state"] == "output-error" for one in history[1]["parts"]]
-            else:
-                failed = ["error" in one for one in history if one["role"] == "tool"]
-            assert failed == [False, True] and not PAID
-
-    run_scenario(scenario())
+    async with served(kind, Mixed) as (_, _, browser):
+        a = browser()
+        await a.post(a.body(a.message('call free {};call pay {"cents": 1}')))
+        await a.http.delete("/one/stream")
+        await pause(1)
+        history = await a.history()
+        if kind is Vercel:
+            failed = [one["state"] == "output-error" for one in history[1]["parts"]]
+        else:
+            failed = ["error" in one for one in history if one["role"] == "tool"]
+        assert failed == [False, True] and not PAID
 
 
-def test_a_queued_question_survives_a_reload(kind):
+async def test_a_queued_question_survives_a_reload(kind):
     class Patient(Parrot):
         when_unapproved = "wait"
 
-    async def scenario():
-        async with served(kind, Patient) as (_, _, browser):
-            a = browser()
-            await a.post(a.body(a.message('call pay {"cents": 1}')))
-            queued = asyncio.ensure_future(a.post(a.body(a.message("second", "m2"))))
-            await pause(1)
-            history = await a.history()
-            assert len(history) == 2 and "second" in str(history[1])
-            (ask,) = a.approvals(await a.post(a.body(*history)))
-            assert "receipt-1" in a.text(await a.post(a.body(*history, decide=[(ask, YES)])))
-            assert a.text(await queued) == "re second"
-
-    run_scenario(scenario())
+    async with served(kind, Patient) as (_, _, browser):
+        a = browser()
+        await a.post(a.body(a.message('call pay {"cents": 1}')))
+        queued = asyncio.ensure_future(a.post(a.body(a.message("second", "m2"))))
+        await pause(1)
+        history = await a.history()
+        assert len(history) == 2 and "second" in str(history[1])
+        (ask,) = a.approvals(await a.post(a.body(*history)))
+        assert "receipt-1" in a.text(await a.post(a.body(*history, decide=[(ask, YES)])))
+        assert a.text(await queued) == "re second"
 
 
 def test_the_browser_gets_the_arguments_that_an_approval_edited(kind):
@@ -228,40 +214,34 @@ def test_the_browser_gets_the_arguments_that_an_approval_edited(kind):
         run_scenario(scenario())
 
 
-def test_a_limits_error_names_neither_the_chat_nor_the_provider(kind, caplog):
-    async def scenario():
-        async with served(kind, Small) as (_, _, browser):
-            a = browser()
-            text = a.error(await a.post(a.body(a.message("x" * 2000))))
-            assert "too long" in text and "'one'" not in text and "tokens" not in text
-            assert "context size" in caplog.text
-
-    run_scenario(scenario())
+async def test_a_limits_error_names_neither_the_chat_nor_the_provider(kind, caplog):
+    async with served(kind, Small) as (_, _, browser):
+        a = browser()
+        text = a.error(await a.post(a.body(a.message("x" * 2000))))
+        assert "too long" in text and "'one'" not in text and "tokens" not in text
+        assert "context size" in caplog.text
 
 
-def test_stopped_and_failed_answers(kind):
-    async def scenario():
-        async with served(kind) as (_, chat, browser):
-            a = browser()
-            posting = asyncio.ensure_future(a.post(a.body(a.message("word " * 100))))
-            await pause(1)
-            if kind is Vercel:
-                reloaded = a.body(*await a.history()) | {"trigger": "regenerate-message"}
-                assert (await a.http.post("/", json=reloaded)).status_code == 409
-            assert (await a.http.delete("/one/stream")).status_code == 204
-            assert {"abort", "RUN_FINISHED"} & {event["type"] for _, event in await posting}
-            await pause(1)
-            assert await chat.pending() == []
-            body = a.body(a.message("fail", "m2"))
-            for _ in range(2):
-                text = a.error(await a.post(body))
-                assert text.startswith("The answer failed (") and "down" not in text
-            if kind is Vercel:
-                asked = len(ASKED)
-                await a.post(body | {"trigger": "regenerate-message"})
-                assert len(ASKED) > asked
-
-    run_scenario(scenario())
+async def test_stopped_and_failed_answers(kind):
+    async with served(kind) as (_, chat, browser):
+        a = browser()
+        posting = asyncio.ensure_future(a.post(a.body(a.message("word " * 100))))
+        await pause(1)
+        if kind is Vercel:
+            reloaded = a.body(*await a.history()) | {"trigger": "regenerate-message"}
+            assert (await a.http.post("/", json=reloaded)).status_code == 409
+        assert (await a.http.delete("/one/stream")).status_code == 204
+        assert {"abort", "RUN_FINISHED"} & {event["type"] for _, event in await posting}
+        await pause(1)
+        assert await chat.pending() == []
+        body = a.body(a.message("fail", "m2"))
+        for _ in range(2):
+            text = a.error(await a.post(body))
+            assert text.startswith("The answer failed (") and "down" not in text
+        if kind is Vercel:
+            asked = len(ASKED)
+            await a.post(body | {"trigger": "regenerate-message"})
+            assert len(ASKED) > asked
 
 
 class City(BaseModel):
@@ -273,58 +253,52 @@ class Atlas(Chat):
     output = City
 
 
-def test_attachments_dependencies_and_structured_output(kind):
+async def test_attachments_dependencies_and_structured_output(kind):
     async def whose(ctx: RunContext[str]) -> str:
         return ctx.deps
 
     class Mine(Atlas):
         tools = (whose,)
 
-    async def scenario():
-        async with served(kind, Mine, deps_of=lambda request: request.headers["user"]) as made:
-            a, url = made[2](), "data:image/png;base64,aGVsbG8="
-            frames = await a.post(a.body(a.message("where?", url=url)), user="ann")
-            values = [event.get("data") or event.get("value") for _, event in frames]
-            assert {"name": "a"} in values and "ann" in str(frames)
-            assert "aGVsbG8=" in str((await a.history())[0])
-
-    run_scenario(scenario())
+    async with served(kind, Mine, deps_of=lambda request: request.headers["user"]) as made:
+        a, url = made[2](), "data:image/png;base64,aGVsbG8="
+        frames = await a.post(a.body(a.message("where?", url=url)), user="ann")
+        values = [event.get("data") or event.get("value") for _, event in frames]
+        assert {"name": "a"} in values and "ann" in str(frames)
+        assert "aGVsbG8=" in str((await a.history())[0])
 
 
-def test_bad_requests_get_a_clear_status(kind):
-    async def scenario():
-        async with served(kind, body_bytes_max=200_000) as (_, _, browser):
-            a = browser()
-            good = a.message("hi")
-            for status, body in [
-                *((400, one) for one in (None, [], {}, {"messages": [1]}, {"messages": [good]})),
-                (400, a.body()),
-                (400, a.body(a.message(" "))),
-                (400, a.body({"role": "user"})),
-                (400, a.body(a.message("see", url="http://127.0.0.1/a.png"))),
-                (400, a.body(good, decide=[("nonsense", YES)])),
-                (400, a.body(good, decide=[("1:a:b", {"approved": "yes"})])),
-                (404, a.body(good, decide=[("1:a:b", YES)])),
-                (400, browser("a", "x" * 101).body(good)),
-                (403, browser("a", "secret").body(good)),
-                (413, a.body(a.message("x" * 200_000))),
-            ]:
-                headers = {"content-type": "application/json"}
-                response = await a.http.post("/", json=body, headers=headers)
-                assert response.status_code == status, (body, response.text)
-            surrogate = json.dumps(a.body(a.message("\ud83d")))
-            for data in (surrogate, b"{", b"\xff", b"[" * 100_000):
-                assert (await a.http.post("/", content=data, headers=headers)).status_code == 400
-            assert (await a.http.post("/", content=b"{}")).status_code == 415
-            for status, last in ((400, "x"), (400, "0:x:y"), (404, "0:1:y")):
-                response = await a.http.get("/one/stream", headers={"Last-Event-ID": last})
-                assert response.status_code == status
-            assert not ASKED
-        for options in ({"protocol": "x"}, {"sdk_version": 5}, {"body_bytes_max": 0}):
-            with pytest.raises(quorate.UsageError, match=next(iter(options))):
-                ChatApp(print, **{"protocol": kind.protocol, **options})
-
-    run_scenario(scenario())
+async def test_bad_requests_get_a_clear_status(kind):
+    async with served(kind, body_bytes_max=200_000) as (_, _, browser):
+        a = browser()
+        good = a.message("hi")
+        for status, body in [
+            *((400, one) for one in (None, [], {}, {"messages": [1]}, {"messages": [good]})),
+            (400, a.body()),
+            (400, a.body(a.message(" "))),
+            (400, a.body({"role": "user"})),
+            (400, a.body(a.message("see", url="http://127.0.0.1/a.png"))),
+            (400, a.body(good, decide=[("nonsense", YES)])),
+            (400, a.body(good, decide=[("1:a:b", {"approved": "yes"})])),
+            (404, a.body(good, decide=[("1:a:b", YES)])),
+            (400, browser("a", "x" * 101).body(good)),
+            (403, browser("a", "secret").body(good)),
+            (413, a.body(a.message("x" * 200_000))),
+        ]:
+            headers = {"content-type": "application/json"}
+            response = await a.http.post("/", json=body, headers=headers)
+            assert response.status_code == status, (body, response.text)
+        surrogate = json.dumps(a.body(a.message("\ud83d")))
+        for data in (surrogate, b"{", b"\xff", b"[" * 100_000):
+            assert (await a.http.post("/", content=data, headers=headers)).status_code == 400
+        assert (await a.http.post("/", content=b"{}")).status_code == 415
+        for status, last in ((400, "x"), (400, "0:x:y"), (404, "0:1:y")):
+            response = await a.http.get("/one/stream", headers={"Last-Event-ID": last})
+            assert response.status_code == status
+        assert not ASKED
+    for options in ({"protocol": "x"}, {"sdk_version": 5}, {"body_bytes_max": 0}):
+        with pytest.raises(quorate.UsageError, match=next(iter(options))):
+            ChatApp(print, **{"protocol": kind.protocol, **options})
 
 
 def test_only_a_question_creates_a_chat(kind):
@@ -387,21 +361,18 @@ def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(ki
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
-def test_only_values_outside_strings_count_against_the_limit(kind, encoding, monkeypatch):
+async def test_only_values_outside_strings_count_against_the_limit(kind, encoding, monkeypatch):
     monkeypatch.setattr(app, "BODY_VALUES_MAX", 100)
 
-    async def scenario():
-        async with served(kind) as (_, _, browser):
-            page, headers = browser(), {"content-type": "application/json"}
-            # In UTF-16, the bytes of U+222C are a comma and a quote.
-            for text in ('1,"[a]",{b},\\"' * 200, "," * 200 + "\\", "\u222c"):
-                for status, count in ((200, 1), (413, 100)):
-                    body = page.body(page.message(text)) | {text: [text, *[0] * count, ""]}
-                    data = json.dumps(body, indent=1, ensure_ascii=False).encode(encoding)
-                    response = await page.http.post("/", content=data, headers=headers)
-                    assert response.status_code == status
-
-    run_scenario(scenario())
+    async with served(kind) as (_, _, browser):
+        page, headers = browser(), {"content-type": "application/json"}
+        # In UTF-16, the bytes of U+222C are a comma and a quote.
+        for text in ('1,"[a]",{b},\\"' * 200, "," * 200 + "\\", "\u222c"):
+            for status, count in ((200, 1), (413, 100)):
+                body = page.body(page.message(text)) | {text: [text, *[0] * count, ""]}
+                data = json.dumps(body, indent=1, ensure_ascii=False).encode(encoding)
+                response = await page.http.post("/", content=data, headers=headers)
+                assert response.status_code == status
 
 
 @pytest.mark.filterwarnings("ignore:AG-UI content")

@@ -45,43 +45,39 @@ async def test_the_operations_need_the_role_operate_and_valid_fields() -> None:
                 await writer.request(name, name="q", **fields)
 
 
-def test_the_commands_limit_keys_and_empty_a_queue(capsys):
-    async def story(host, session, url):
-        async def printed(line):
-            assert await command(host.admin_address, line) == 0
-            return capsys.readouterr().out.strip()
+@pytest.mark.runner(run=run)
+async def test_the_commands_limit_keys_and_empty_a_queue(host, session, url, /, capsys):
+    async def printed(line):
+        assert await command(host.admin_address, line) == 0
+        return capsys.readouterr().out.strip()
 
-        async def take():
-            return json.loads(await printed("queue take q --ttl 600 --no-wait --json"))["job"]
+    async def take():
+        return json.loads(await printed("queue take q --ttl 600 --no-wait --json"))["job"]
 
-        assert await take() is None
-        await printed("queue set q --key-limit 1")
-        for _ in range(2):
-            line = "queue put-many q 1 [2] 3 --key a --expires 600 --request-id r"
-            assert (await printed(line)).split() == ["r:0", "r:1", "r:2"]
-        await printed("queue put q 4 --key b")
-        jobs = [await take() for _ in range(3)]
-        assert [job and (job["key"], job["value"]) for job in jobs] == [("a", 1), ("b", 4), None]
-        assert (await host.queue("q").get("r:1")).value == [2]
-        assert await printed("queue purge q") == "jobs deleted: 2"
-        assert await printed("queue purge q --status all") == "jobs deleted: 2"
-        await printed("queue delete q")
-        assert host.machine.jobs.rules("q").key_limit == 0
-
-    run(story)
+    assert await take() is None
+    await printed("queue set q --key-limit 1")
+    for _ in range(2):
+        line = "queue put-many q 1 [2] 3 --key a --expires 600 --request-id r"
+        assert (await printed(line)).split() == ["r:0", "r:1", "r:2"]
+    await printed("queue put q 4 --key b")
+    jobs = [await take() for _ in range(3)]
+    assert [job and (job["key"], job["value"]) for job in jobs] == [("a", 1), ("b", 4), None]
+    assert (await host.queue("q").get("r:1")).value == [2]
+    assert await printed("queue purge q") == "jobs deleted: 2"
+    assert await printed("queue purge q --status all") == "jobs deleted: 2"
+    await printed("queue delete q")
+    assert host.machine.jobs.rules("q").key_limit == 0
 
 
-def test_a_put_with_a_known_id_answers_with_the_stored_job(capsys):
-    async def story(host, session, url):
-        async def answer(line):
-            assert await command(host.admin_address, f"queue {line} --json") == 0
-            return json.loads(capsys.readouterr().out)
+@pytest.mark.runner(run=run)
+async def test_a_put_with_a_known_id_answers_with_the_stored_job(host, session, url, /, capsys):
+    async def answer(line):
+        assert await command(host.admin_address, f"queue {line} --json") == 0
+        return json.loads(capsys.readouterr().out)
 
-        assert await answer("put q 1 --request-id r:0") == {"id": "r:0"}
-        await (await anext(host.queue("q").take())).done("result")
-        job = (await answer("put q 1 --request-id r:0"))["existing"]
-        assert (job["status"], job["value"]) == ("done", "result")
-        many = await answer("put-many q 3 4 --request-id r")
-        assert many == {"ids": ["r:0", "r:1"], "existing": [job]}
-
-    run(story)
+    assert await answer("put q 1 --request-id r:0") == {"id": "r:0"}
+    await (await anext(host.queue("q").take())).done("result")
+    job = (await answer("put q 1 --request-id r:0"))["existing"]
+    assert (job["status"], job["value"]) == ("done", "result")
+    many = await answer("put-many q 3 4 --request-id r")
+    assert many == {"ids": ["r:0", "r:1"], "existing": [job]}

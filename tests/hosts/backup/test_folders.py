@@ -93,24 +93,22 @@ def test_no_host_starts_from_a_folder_that_was_not_finished_and_it_can_be_made_a
     run_real(scenario())
 
 
-def test_what_one_message_cannot_hold_comes_in_parts(
+@pytest.mark.runner(run=run_real)
+async def test_what_one_message_cannot_hold_comes_in_parts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(handler, "PART_BYTES", 1000)
 
-    async def scenario() -> None:
-        async with Cluster.local(3, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            store = a.store("rare", replicas=1)
-            for number in range(30):
-                await store.put(f"k{number}", f"{number} " * 700)
-            info = await a.backup(tmp_path / "all.backup")
-            assert info.stores["rare"] == 30
-        alone = tmp_path / "one"
-        await asyncio.to_thread(quorate.restore, tmp_path / "all.backup", [alone])
-        async with Host("one", data=alone, **FAST) as host:
-            await host.ready(10)
-            for number in range(30):
-                assert await host.store("rare").get(f"k{number}") == f"{number} " * 700
-
-    run_real(scenario())
+    async with Cluster.local(3, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        store = a.store("rare", replicas=1)
+        for number in range(30):
+            await store.put(f"k{number}", f"{number} " * 700)
+        info = await a.backup(tmp_path / "all.backup")
+        assert info.stores["rare"] == 30
+    alone = tmp_path / "one"
+    await asyncio.to_thread(quorate.restore, tmp_path / "all.backup", [alone])
+    async with Host("one", data=alone, **FAST) as host:
+        await host.ready(10)
+        for number in range(30):
+            assert await host.store("rare").get(f"k{number}") == f"{number} " * 700

@@ -75,16 +75,14 @@ def test_injected_bug_the_leader_sends_the_former_groups_entries(tmp_path, monke
     assert joined != [group]
 
 
-def test_the_saved_log_undoes_a_recovery(tmp_path):
-    async def scenario():
-        async with quorate.Cluster.local(3, folder=tmp_path, **SETTINGS) as cluster:
-            before = await cluster.hosts["a"].kv.put("k", 1)
-        done = quorate.recover(tmp_path / "a")
-        shutil.rmtree(tmp_path / "a" / "log")
-        shutil.move(done.way_back, tmp_path / "a" / "log")
-        async with cluster:
-            a = cluster.hosts["a"]
-            assert await a.kv.get("k") == 1
-            assert before.revision < (await a.kv.put("k", 2)).revision < before.revision + 100
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_the_saved_log_undoes_a_recovery(tmp_path):
+    async with quorate.Cluster.local(3, folder=tmp_path, **SETTINGS) as cluster:
+        before = await cluster.hosts["a"].kv.put("k", 1)
+    done = quorate.recover(tmp_path / "a")
+    shutil.rmtree(tmp_path / "a" / "log")
+    shutil.move(done.way_back, tmp_path / "a" / "log")
+    async with cluster:
+        a = cluster.hosts["a"]
+        assert await a.kv.get("k") == 1
+        assert before.revision < (await a.kv.put("k", 2)).revision < before.revision + 100

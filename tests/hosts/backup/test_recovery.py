@@ -14,56 +14,52 @@ from quorate.hosts.datadir import diverged
 from tests.scenarios import FAST, run_real
 
 
-def test_a_doubted_copy_of_a_lost_hosts_folder_can_go_on_alone(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, folder=tmp_path / "old", **FAST) as old:
-            a, b, _ = old.hosts.values()
-            await a.kv.put("ann", 1)
-            await b.store("carts").put("ann", 2, wait_for=3)
-            group = a.configuration.group
-            with pytest.raises(WrongDataFolder, match="in use"):
-                quorate.recover(old.folder / "a")
-        with pytest.raises(UsageError, match="several hosts"):
-            quorate.recover(tmp_path / "old")
-        with pytest.raises(WrongDataFolder, match="belongs to host 'a', not to 'b'"):
-            quorate.recover(tmp_path / "old" / "a", keep_host="b")
+@pytest.mark.runner(run=run_real)
+async def test_a_doubted_copy_of_a_lost_hosts_folder_can_go_on_alone(tmp_path: Path) -> None:
+    async with Cluster.local(3, folder=tmp_path / "old", **FAST) as old:
+        a, b, _ = old.hosts.values()
+        await a.kv.put("ann", 1)
+        await b.store("carts").put("ann", 2, wait_for=3)
+        group = a.configuration.group
+        with pytest.raises(WrongDataFolder, match="in use"):
+            quorate.recover(old.folder / "a")
+    with pytest.raises(UsageError, match="several hosts"):
+        quorate.recover(tmp_path / "old")
+    with pytest.raises(WrongDataFolder, match="belongs to host 'a', not to 'b'"):
+        quorate.recover(tmp_path / "old" / "a", keep_host="b")
 
-        copy = tmp_path / "copy"
-        shutil.copytree(tmp_path / "old" / "a", copy)
-        diverged.remember(copy, "two hosts held two states", outvoted=False)
-        done = quorate.recover(copy, keep_host="a")
-        assert (done.host, done.lost, done.doubt) == ("a", ("b", "c"), "two hosts held two states")
-        assert "warning: two hosts held two states" in done.text()
-        assert (Path(done.way_back) / "data.mdb").exists()
-        async with Host("a", data=copy, **FAST) as host:
-            await host.ready(10)
-            assert host.configuration.voters == ("a",)
-            assert host.configuration.group not in ("", group)
-            assert await host.kv.get("ann") == 1
-            assert await host.store("carts").get("ann") == 2
-            await host.store("carts").put("ann", 3, consistency="strong")
-        with pytest.raises(UsageError, match="it is the only voter of its group"):
-            quorate.recover(copy)
-
-    run_real(scenario())
+    copy = tmp_path / "copy"
+    shutil.copytree(tmp_path / "old" / "a", copy)
+    diverged.remember(copy, "two hosts held two states", outvoted=False)
+    done = quorate.recover(copy, keep_host="a")
+    assert (done.host, done.lost, done.doubt) == ("a", ("b", "c"), "two hosts held two states")
+    assert "warning: two hosts held two states" in done.text()
+    assert (Path(done.way_back) / "data.mdb").exists()
+    async with Host("a", data=copy, **FAST) as host:
+        await host.ready(10)
+        assert host.configuration.voters == ("a",)
+        assert host.configuration.group not in ("", group)
+        assert await host.kv.get("ann") == 1
+        assert await host.store("carts").get("ann") == 2
+        await host.store("carts").put("ann", 3, consistency="strong")
+    with pytest.raises(UsageError, match="it is the only voter of its group"):
+        quorate.recover(copy)
 
 
 @pytest.mark.parametrize("how", ["restore", "recover"])
-def test_a_new_group_keeps_labels_but_no_drains(tmp_path: Path, how: str) -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, folder=tmp_path / "recover", **FAST) as old:
-            host = old.hosts["a"]
-            await host.agents.set_labels({"zone": "eu"})
-            await host.agents.drain("a")
-            await host.agents.drain("b")
-            await host.backup(tmp_path / "backup")
-        if how == "restore":
-            quorate.restore(tmp_path / "backup", [tmp_path / how / "a"])
-        else:
-            quorate.recover(tmp_path / how / "a")
-        async with Host("a", data=tmp_path / how / "a", **FAST) as host:
-            await host.ready(30)
-            assert overrides.read(host.group, "a") == {"labels": {"zone": "eu"}}
-            assert overrides.read(host.group, "b") == {}
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_a_new_group_keeps_labels_but_no_drains(tmp_path: Path, how: str) -> None:
+    async with Cluster.local(3, folder=tmp_path / "recover", **FAST) as old:
+        host = old.hosts["a"]
+        await host.agents.set_labels({"zone": "eu"})
+        await host.agents.drain("a")
+        await host.agents.drain("b")
+        await host.backup(tmp_path / "backup")
+    if how == "restore":
+        quorate.restore(tmp_path / "backup", [tmp_path / how / "a"])
+    else:
+        quorate.recover(tmp_path / how / "a")
+    async with Host("a", data=tmp_path / how / "a", **FAST) as host:
+        await host.ready(30)
+        assert overrides.read(host.group, "a") == {"labels": {"zone": "eu"}}
+        assert overrides.read(host.group, "b") == {}

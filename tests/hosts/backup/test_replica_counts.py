@@ -11,30 +11,28 @@ KEYS = [f"k{number:02}" for number in range(30)]
 
 
 @pytest.mark.parametrize("when", ["before", "during"])
-def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypatch):
+@pytest.mark.runner(run=run_real)
+async def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypatch):
     file, from_all = tmp_path / "backup", BackupJob._from_all
 
-    async def scenario():
-        async with quorate.Cluster.local(3, timeout_s=30, **FAST) as cluster:
-            a, b, _ = cluster.hosts.values()
+    async with quorate.Cluster.local(3, timeout_s=30, **FAST) as cluster:
+        a, b, _ = cluster.hosts.values()
 
-            async def fill():
-                for key in KEYS:
-                    await b.store("single", replicas=1).put(key, key)
+        async def fill():
+            for key in KEYS:
+                await b.store("single", replicas=1).put(key, key)
 
-            async def fill_first(making, hosts, method):
-                monkeypatch.undo()
-                await fill()
-                return await from_all(making, hosts, method)
+        async def fill_first(making, hosts, method):
+            monkeypatch.undo()
+            await fill()
+            return await from_all(making, hosts, method)
 
-            await a.store("first").put("k", 1, wait_for=3)
-            if when == "before":
-                await fill()
-            else:
-                monkeypatch.setattr(BackupJob, "_from_all", fill_first)
-            await a.backup(file)
-        quorate.restore(file, [tmp_path / "new" / "a"], peers={"a": free_addresses(1)[0]})
-        async with quorate.Cluster.local(1, folder=tmp_path / "new", timeout_s=30) as cluster:
-            assert await cluster.hosts["a"].store("single").keys() == KEYS
-
-    run_real(scenario())
+        await a.store("first").put("k", 1, wait_for=3)
+        if when == "before":
+            await fill()
+        else:
+            monkeypatch.setattr(BackupJob, "_from_all", fill_first)
+        await a.backup(file)
+    quorate.restore(file, [tmp_path / "new" / "a"], peers={"a": free_addresses(1)[0]})
+    async with quorate.Cluster.local(1, folder=tmp_path / "new", timeout_s=30) as cluster:
+        assert await cluster.hosts["a"].store("single").keys() == KEYS

@@ -74,24 +74,22 @@ def test_an_operator_sets_a_lower_bound_and_bad_input_leaves_nothing(tmp_path, m
     assert run_real(use(tmp_path / "new"))[0] > 4 * 10**15
 
 
-def test_a_watch_resumes_from_kept_history_and_not_from_lost_history(tmp_path):
-    async def scenario():
-        async with Host("a", data=tmp_path / "old" / "a", **SETTINGS) as old:
-            await old.ready(30)
-            kept = await old.kv.put("k", "kept")
-            await old.backup(tmp_path / "backup")
-            lost = await old.kv.put("k", "lost")
-        quorate.restore(tmp_path / "backup", [tmp_path / "new" / "a"])
-        async with Host("a", data=tmp_path / "new" / "a", **SETTINGS) as new:
-            await new.kv.put("k", "new")
-            watch = new.kv.watch("k", after=kept.revision)
-            assert [(await anext(watch)).value for _ in range(2)] == ["kept", "new"]
-            with pytest.raises(Compacted, match="restored or recovered") as refused:
-                await anext(new.kv.watch("k", after=lost.revision + 1))
-            watch = new.kv.watch("k", from_revision=refused.value.oldest_revision)
-            assert (await anext(watch)).value == "new"
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_a_watch_resumes_from_kept_history_and_not_from_lost_history(tmp_path):
+    async with Host("a", data=tmp_path / "old" / "a", **SETTINGS) as old:
+        await old.ready(30)
+        kept = await old.kv.put("k", "kept")
+        await old.backup(tmp_path / "backup")
+        lost = await old.kv.put("k", "lost")
+    quorate.restore(tmp_path / "backup", [tmp_path / "new" / "a"])
+    async with Host("a", data=tmp_path / "new" / "a", **SETTINGS) as new:
+        await new.kv.put("k", "new")
+        watch = new.kv.watch("k", after=kept.revision)
+        assert [(await anext(watch)).value for _ in range(2)] == ["kept", "new"]
+        with pytest.raises(Compacted, match="restored or recovered") as refused:
+            await anext(new.kv.watch("k", after=lost.revision + 1))
+        watch = new.kv.watch("k", from_revision=refused.value.oldest_revision)
+        assert (await anext(watch)).value == "new"
 
 
 def test_skipped_revisions_do_not_count_against_the_history_that_is_kept():

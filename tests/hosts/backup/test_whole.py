@@ -6,6 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import quorate
 from quorate import Agent, Cluster, Host
 from tests.scenarios import FAST, run_real
@@ -78,31 +80,29 @@ async def conflicts_at(*hosts: Host) -> set[tuple[Any, ...]]:
     }
 
 
-def test_a_cluster_made_of_a_backup_is_the_first_one_whole(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        file = tmp_path / "all.backup"
-        async with Cluster.local(3, agents=[], **SETTINGS) as old:
-            hosts = list(old.hosts.values())
-            for host in hosts:
-                host.agents.register(Basket)
-            await fill(hosts[0], hosts[1], hosts[2])
-            info = await hosts[1].backup(file)
-            wanted = await all_of(hosts[1])
-            its_own, known = await conflicts_at(hosts[1]), await conflicts_at(*hosts)
-        assert info.missing == () and its_own
-        new = Cluster.local(4, folder=tmp_path / "new", **SETTINGS)
-        folders = [new.folder / name for name in new.peers]
-        restored = await asyncio.to_thread(quorate.restore, file, folders, peers=new.peers)
-        assert restored == info
-        async with new:
-            for host in new.hosts.values():
-                host.agents.register(Basket)
-            for host in new.hosts.values():
-                found = await all_of(host)
-                for name, was in wanted.items():
-                    assert found[name] == was, (host.id, name)
-            assert its_own <= await conflicts_at(*new.hosts.values()) <= known
-            basket = new.hosts["d"].agents.get("basket:1")
-            assert await basket.add("milk") == ["apple", "tea", "milk"]
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_a_cluster_made_of_a_backup_is_the_first_one_whole(tmp_path: Path) -> None:
+    file = tmp_path / "all.backup"
+    async with Cluster.local(3, agents=[], **SETTINGS) as old:
+        hosts = list(old.hosts.values())
+        for host in hosts:
+            host.agents.register(Basket)
+        await fill(hosts[0], hosts[1], hosts[2])
+        info = await hosts[1].backup(file)
+        wanted = await all_of(hosts[1])
+        its_own, known = await conflicts_at(hosts[1]), await conflicts_at(*hosts)
+    assert info.missing == () and its_own
+    new = Cluster.local(4, folder=tmp_path / "new", **SETTINGS)
+    folders = [new.folder / name for name in new.peers]
+    restored = await asyncio.to_thread(quorate.restore, file, folders, peers=new.peers)
+    assert restored == info
+    async with new:
+        for host in new.hosts.values():
+            host.agents.register(Basket)
+        for host in new.hosts.values():
+            found = await all_of(host)
+            for name, was in wanted.items():
+                assert found[name] == was, (host.id, name)
+        assert its_own <= await conflicts_at(*new.hosts.values()) <= known
+        basket = new.hosts["d"].agents.get("basket:1")
+        assert await basket.add("milk") == ["apple", "tea", "milk"]

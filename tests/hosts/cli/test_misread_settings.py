@@ -96,12 +96,10 @@ def test_any_label_is_accepted_inline_by_flag_and_in_python(name: str) -> None:
         assert host.settings.labels == {name: text}
 
 
-def test_the_own_entry_in_peers_may_be_empty() -> None:
-    async def scenario() -> None:
-        async with quorate.Host("a", data="a", peers={"a": ""}, listen="127.0.0.1:0") as host:
-            await host.ready(30)
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_the_own_entry_in_peers_may_be_empty() -> None:
+    async with quorate.Host("a", data="a", peers={"a": ""}, listen="127.0.0.1:0") as host:
+        await host.ready(30)
 
 
 def test_a_long_path_of_a_tls_key_is_not_taken_for_a_secret() -> None:

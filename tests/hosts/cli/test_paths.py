@@ -71,63 +71,61 @@ def names(seed: int, count: int) -> list[str]:
     return [*TROUBLE, *made]
 
 
-def test_every_name_reaches_the_operation_that_was_asked_for(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        app = application(Host("a", data=tmp_path), {})
-        template = make_mocked_request("GET", "/")  # slow to make, so it is cloned
-        rng = random.Random(12)
-        with_names = [operation for operation in OPERATIONS if "{" in operation.path]
-        assert len(with_names) > 15
-        for operation in with_names:
-            parts = operation.path.removeprefix("/v1/").split("/")
-            for name in names(7, 60):
-                given = {
-                    re.sub(r"\W", "", part): name if rng.random() < 0.8 else rng.choice(TROUBLE)
-                    for part in parts
-                    if part.startswith("{")
-                }
-                asked = path(*(given.get(re.sub(r"\W", "", p), p) for p in parts))
-                request = template.clone(method=operation.method, rel_url=asked)
-                found = await app.router.resolve(request)
-                assert found.route.name == operation.identifier, asked
-                assert dict(found) == given, asked
-
-    asyncio.run(scenario())
+@pytest.mark.runner(run=asyncio.run)
+async def test_every_name_reaches_the_operation_that_was_asked_for(tmp_path: Path) -> None:
+    app = application(Host("a", data=tmp_path), {})
+    template = make_mocked_request("GET", "/")  # slow to make, so it is cloned
+    rng = random.Random(12)
+    with_names = [operation for operation in OPERATIONS if "{" in operation.path]
+    assert len(with_names) > 15
+    for operation in with_names:
+        parts = operation.path.removeprefix("/v1/").split("/")
+        for name in names(7, 60):
+            given = {
+                re.sub(r"\W", "", part): name if rng.random() < 0.8 else rng.choice(TROUBLE)
+                for part in parts
+                if part.startswith("{")
+            }
+            asked = path(*(given.get(re.sub(r"\W", "", p), p) for p in parts))
+            request = template.clone(method=operation.method, rel_url=asked)
+            found = await app.router.resolve(request)
+            assert found.route.name == operation.identifier, asked
+            assert dict(found) == given, asked
 
 
-def test_a_key_is_written_read_and_deleted_and_no_other() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        everything = dict.fromkeys(names(3, 150))
-        async with AdminClient(url, None, 5) as client:
-            for key in everything:
-                await client.ask("PUT", path("kv", key), body=key)
-            left = {key: key for key in everything}
+@pytest.mark.runner(run=run)
+async def test_a_key_is_written_read_and_deleted_and_no_other(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    everything = dict.fromkeys(names(3, 150))
+    async with AdminClient(url, None, 5) as client:
+        for key in everything:
+            await client.ask("PUT", path("kv", key), body=key)
+        left = {key: key for key in everything}
+        assert await contents(host) == left
+        for key in everything:
+            assert (await client.ask("GET", path("kv", key)))["value"] == key
+            await client.ask("DELETE", path("kv", key))
+            del left[key]
             assert await contents(host) == left
-            for key in everything:
-                assert (await client.ask("GET", path("kv", key)))["value"] == key
-                await client.ask("DELETE", path("kv", key))
-                del left[key]
-                assert await contents(host) == left
-
-    run(scenario)
 
 
-def test_a_key_that_climbs_does_not_leave_its_noun() -> None:
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        await host.kv.put("b", "precious")
-        calls = record_calls(host)
-        async with AdminClient(url, None, 5) as client:
-            await client.ask("DELETE", path("kv", "../members/c"))
-            await client.ask("PUT", path("kv", "a/../b"), body="x")
-            with pytest.raises(Problem, match=r"carts/\.\./"):
-                await client.ask("GET", path("stores", "carts/../", "keys", "k"))
-        assert [(name, args[0]) for name, args, _ in calls] == [
-            ("delete", "../members/c"),
-            ("put", "a/../b"),
-        ]
-        assert await contents(host) == {"b": "precious", "a/../b": "x"}
-
-    run(scenario)
+@pytest.mark.runner(run=run)
+async def test_a_key_that_climbs_does_not_leave_its_noun(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    await host.kv.put("b", "precious")
+    calls = record_calls(host)
+    async with AdminClient(url, None, 5) as client:
+        await client.ask("DELETE", path("kv", "../members/c"))
+        await client.ask("PUT", path("kv", "a/../b"), body="x")
+        with pytest.raises(Problem, match=r"carts/\.\./"):
+            await client.ask("GET", path("stores", "carts/../", "keys", "k"))
+    assert [(name, args[0]) for name, args, _ in calls] == [
+        ("delete", "../members/c"),
+        ("put", "a/../b"),
+    ]
+    assert await contents(host) == {"b": "precious", "a/../b": "x"}
 
 
 def test_what_names_nothing_is_refused() -> None:

@@ -93,33 +93,29 @@ def test_an_idle_client_sends_few_pulses(beats: bool) -> None:
 @pytest.mark.parametrize("silence_s", [0.5, 3.0])
 @pytest.mark.parametrize("after_s", [0.1, 2.0, 2.26, 7.0])
 @pytest.mark.parametrize("one_way", [False, True])
-def test_silence_is_noticed_in_time(silence_s: float, after_s: float, one_way: bool) -> None:
+@pytest.mark.runner(run=run_virtual)
+async def test_silence_is_noticed_in_time(silence_s: float, after_s: float, one_way: bool) -> None:
     """Heartbeats that still arrive do not hide that the host no longer receives calls."""
 
-    async def story() -> None:
-        async with linked(silence_s) as (host, link, used):
-            await pass_time(after_s)
-            host.hears, host.beats = False, one_way
-            if one_way:
-                link.send(link.make("ready", 60), ())
-            await pass_time(silence_s - 0.01)
-            assert not used.done()
-            await pass_time(PULSE_S + 0.02)
-            assert used.done()
-
-    run_virtual(story())
+    async with linked(silence_s) as (host, link, used):
+        await pass_time(after_s)
+        host.hears, host.beats = False, one_way
+        if one_way:
+            link.send(link.make("ready", 60), ())
+        await pass_time(silence_s - 0.01)
+        assert not used.done()
+        await pass_time(PULSE_S + 0.02)
+        assert used.done()
 
 
-def test_the_holder_of_a_short_lease_notices_a_one_way_fault_without_a_call() -> None:
-    async def story() -> None:
-        async with linked(3.0) as (host, link, used):
-            link.holds_lease_under = lambda ttl_s: ttl_s > 5
-            await pass_time(7)
-            host.hears = False
-            await pass_time(3.0 + PULSE_S + 0.01)
-            assert used.done()
-
-    run_virtual(story())
+@pytest.mark.runner(run=run_virtual)
+async def test_the_holder_of_a_short_lease_notices_a_one_way_fault_without_a_call() -> None:
+    async with linked(3.0) as (host, link, used):
+        link.holds_lease_under = lambda ttl_s: ttl_s > 5
+        await pass_time(7)
+        host.hears = False
+        await pass_time(3.0 + PULSE_S + 0.01)
+        assert used.done()
 
 
 @scenario
@@ -130,15 +126,13 @@ async def test_the_link_knows_the_leases_of_its_client() -> None:
             assert [link.holds_lease_under(ttl_s) for ttl_s in (120, 121)] == [False, True]
 
 
-def test_a_host_that_cannot_serve_is_noticed_within_one_pulse() -> None:
-    async def story() -> None:
-        async with linked() as (host, link, _):
-            await pass_time(5)
-            host.beats = host.serves = False
-            await pass_time(PULSE_S + 0.01)
-            assert link.connection is not None and not link.connection.serves
-
-    run_virtual(story())
+@pytest.mark.runner(run=run_virtual)
+async def test_a_host_that_cannot_serve_is_noticed_within_one_pulse() -> None:
+    async with linked() as (host, link, _):
+        await pass_time(5)
+        host.beats = host.serves = False
+        await pass_time(PULSE_S + 0.01)
+        assert link.connection is not None and not link.connection.serves
 
 
 @scenario

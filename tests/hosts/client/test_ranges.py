@@ -14,7 +14,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.reads import GET_KEYS_MAX
 from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.world import Item, connected, scenario
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 LETTERS = "\0ab/é\uffff\U0010ffff"
 
@@ -55,12 +55,9 @@ async def compare_with_a_dict(kv: quorate.KV, seed: int) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_hosts_agree_with_a_dict(count: int) -> None:
-    async def story() -> None:
-        async with VirtualCluster.local(count, **FAST) as cluster:
-            await compare_with_a_dict(list(cluster.hosts.values())[-1].kv, count)
-
-    run_scenario(story())
+async def test_hosts_agree_with_a_dict(count: int) -> None:
+    async with VirtualCluster.local(count, **FAST) as cluster:
+        await compare_with_a_dict(list(cluster.hosts.values())[-1].kv, count)
 
 
 @scenario
@@ -69,21 +66,18 @@ async def test_a_client_agrees_with_a_dict() -> None:
         await compare_with_a_dict(client.kv, 0)
 
 
-def test_get_many_reads_one_revision() -> None:
+async def test_get_many_reads_one_revision() -> None:
     async def write(kv: quorate.KV) -> None:
         for number in range(40):
             await kv.txn(quorate.If(), quorate.Then(*(quorate.put(key, number) for key in "xyz")))
 
-    async def story() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            writer, seen = asyncio.create_task(write(cluster.hosts["a"].kv)), set[int]()
-            while not writer.done():
-                values = set((await cluster.hosts["b"].kv.get_many(["x", "y", "z"])).values())
-                assert len(values) <= 1
-                seen |= values
-            assert len(seen) > 5
-
-    run_scenario(story())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        writer, seen = asyncio.create_task(write(cluster.hosts["a"].kv)), set[int]()
+        while not writer.done():
+            values = set((await cluster.hosts["b"].kv.get_many(["x", "y", "z"])).values())
+            assert len(values) <= 1
+            seen |= values
+        assert len(seen) > 5
 
 
 @scenario

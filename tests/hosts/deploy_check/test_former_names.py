@@ -89,31 +89,28 @@ class SameKind(Basket):
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
-def test_stored_work_continues_with_the_renamed_class(hosts):
-    async def scenario():
-        async with running(Cart, hosts=hosts) as cluster:
-            host = cluster.hosts["a"]
-            cart = host.agents.get(Cart, "cart:1")
-            assert await cart.options(request_id="first").add("tea") == 1
-            await host.runs.start(cart.pay(), request_id="payment")
-            await host.runs.schedule("tick", cart.tick(), every=20)
-            await cart.later(20)
+async def test_stored_work_continues_with_the_renamed_class(hosts):
+    async with running(Cart, hosts=hosts) as cluster:
+        host = cluster.hosts["a"]
+        cart = host.agents.get(Cart, "cart:1")
+        assert await cart.options(request_id="first").add("tea") == 1
+        await host.runs.start(cart.pay(), request_id="payment")
+        await host.runs.schedule("tick", cart.tick(), every=20)
+        await cart.later(20)
 
-            host = await deploy(cluster, Basket)
-            basket = host.agents.get(Basket, "cart:1")
-            assert await basket.options(request_id="first").put("tea") == 1
-            assert await basket.put("milk") == 2
-            assert await host.agents.get("cart:1").add("jam") == 3
-            await host.runs.get("payment").send("approval", "yes")
-            assert tuple(await host.runs.get("payment")) == ("new", "yes")
-            await pause(21)
-            assert [await run for run in await host.runs.list("tick@*")] == ["new"]
-            assert await basket.notes() == ["tea", "milk", "jam", "later"]
-            assert host.agents.kinds() == ["store:Basket"]
-            await host.agents.start("shop:Cart", "cart:2")
-            assert [one.kind for one in await host.agents.list()] == ["shop:Cart", "store:Basket"]
-
-    run_scenario(scenario())
+        host = await deploy(cluster, Basket)
+        basket = host.agents.get(Basket, "cart:1")
+        assert await basket.options(request_id="first").put("tea") == 1
+        assert await basket.put("milk") == 2
+        assert await host.agents.get("cart:1").add("jam") == 3
+        await host.runs.get("payment").send("approval", "yes")
+        assert tuple(await host.runs.get("payment")) == ("new", "yes")
+        await pause(21)
+        assert [await run for run in await host.runs.list("tick@*")] == ["new"]
+        assert await basket.notes() == ["tea", "milk", "jam", "later"]
+        assert host.agents.kinds() == ["store:Basket"]
+        await host.agents.start("shop:Cart", "cart:2")
+        assert [one.kind for one in await host.agents.list()] == ["shop:Cart", "store:Basket"]
 
 
 async def publish_during_an_upgrade(new):
@@ -277,17 +274,14 @@ class RenamedTill(Notes):
     async def trade(self, new_argument): ...
 
 
-def test_a_renamed_undo_method_is_found():
-    async def scenario():
-        async with running(Till) as cluster:
-            host = cluster.hosts["a"]
-            await host.runs.start(host.agents.get(Till, "till").sell(), request_id="sale")
-            await pause(1)
-            host = await deploy(cluster, RenamedTill)
-            till = host.agents.get(RenamedTill, "till")
-            run = await host.runs.start(till.trade(1), request_id="sale")
-            await run.cancel()
-            await pause(10)
-            assert (run.status, await till.notes()) == ("cancelled", ["charge", "new refund 1"])
-
-    run_scenario(scenario())
+async def test_a_renamed_undo_method_is_found():
+    async with running(Till) as cluster:
+        host = cluster.hosts["a"]
+        await host.runs.start(host.agents.get(Till, "till").sell(), request_id="sale")
+        await pause(1)
+        host = await deploy(cluster, RenamedTill)
+        till = host.agents.get(RenamedTill, "till")
+        run = await host.runs.start(till.trade(1), request_id="sale")
+        await run.cancel()
+        await pause(10)
+        assert (run.status, await till.notes()) == ("cancelled", ["charge", "new refund 1"])

@@ -7,7 +7,6 @@ import pytest
 import quorate
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.deploy_check.clusters import deploy, running
-from tests.scenarios import run_scenario
 
 
 def version_with(*steps, done, version=1, patch=""):
@@ -40,43 +39,37 @@ def version_with(*steps, done, version=1, patch=""):
         ("abx", {}, "x"),
     ],
 )
-def test_changed_steps(steps, options, added):
+async def test_changed_steps(steps, options, added):
     done = Counter()
 
-    async def scenario():
-        old = version_with(*"ab", done=done)
-        async with running(old, hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            await host.runs.start(host.agents.get(old, "order").place(), request_id="run")
-            await pause(1)
-            host = await deploy(cluster, version_with(*steps, done=done, **options))
-            await pause(10)
-            assert (host.runs.get("run").status == "suspended") == (added is None)
-            await host.runs.get("run").send("go")
-            if added is None:
-                host = await deploy(cluster, old)
-            await host.runs.get("run")
-            assert done == Counter(f"ab{added or ''}")
-
-    run_scenario(scenario())
+    old = version_with(*"ab", done=done)
+    async with running(old, hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        await host.runs.start(host.agents.get(old, "order").place(), request_id="run")
+        await pause(1)
+        host = await deploy(cluster, version_with(*steps, done=done, **options))
+        await pause(10)
+        assert (host.runs.get("run").status == "suspended") == (added is None)
+        await host.runs.get("run").send("go")
+        if added is None:
+            host = await deploy(cluster, old)
+        await host.runs.get("run")
+        assert done == Counter(f"ab{added or ''}")
 
 
-def test_a_run_whose_patch_replaced_a_step_waits_on_an_old_host():
+async def test_a_run_whose_patch_replaced_a_step_waits_on_an_old_host():
     done = Counter()
 
-    async def scenario():
-        old, new = version_with("a", done=done), version_with(done=done, patch="x")
-        async with running(old) as cluster:
-            host = await deploy(cluster, new, on="a")
-            order = await host.agents.start(new, "order", hints={"host": "a"})
-            run = await host.runs.start(order.place())
-            await pause(1)
-            await host.agents.move("order", "b")
-            await pause(10)
-            assert run.status == "suspended"
-            await run.send("go")
-            await host.agents.move("order", "a")
-            await pause(10)
-            assert (run.status, done) == ("done", Counter("x"))
-
-    run_scenario(scenario())
+    old, new = version_with("a", done=done), version_with(done=done, patch="x")
+    async with running(old) as cluster:
+        host = await deploy(cluster, new, on="a")
+        order = await host.agents.start(new, "order", hints={"host": "a"})
+        run = await host.runs.start(order.place())
+        await pause(1)
+        await host.agents.move("order", "b")
+        await pause(10)
+        assert run.status == "suspended"
+        await run.send("go")
+        await host.agents.move("order", "a")
+        await pause(10)
+        assert (run.status, done) == ("done", Counter("x"))

@@ -37,7 +37,7 @@ def test_health_names_suspended_runs_and_reads_no_ended_run(monkeypatch):
     run_scenario(scenario())
 
 
-def test_requests_continue_where_the_last_one_stopped(monkeypatch):
+async def test_requests_continue_where_the_last_one_stopped(monkeypatch):
     monkeypatch.setattr(index, "SLICE_RUNS", 2)
     monkeypatch.setattr(blocked_work, "INDEX_SLICES_MAX", 2)
 
@@ -47,14 +47,11 @@ def test_requests_continue_where_the_last_one_stopped(monkeypatch):
             found.append((await host.survey.stalled.find())["suspended"])
         return found
 
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            for number in range(9):
-                await store(host, f"run-{number}", suspended="changed")
-            assert await counts(host, 6) == [4, 8, 9, 9, 9, 9]
-            for number in range(9):
-                await store(host, f"run-{number}")
-            assert await counts(host, 3) == [5, 1, 0]
-
-    run_scenario(scenario())
+    async with running(hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        for number in range(9):
+            await store(host, f"run-{number}", suspended="changed")
+        assert await counts(host, 6) == [4, 8, 9, 9, 9, 9]
+        for number in range(9):
+            await store(host, f"run-{number}")
+        assert await counts(host, 3) == [5, 1, 0]

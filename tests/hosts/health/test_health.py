@@ -41,106 +41,91 @@ async def cut(cluster, *pairs):
     await pause(2)
 
 
-def test_hosts_die_and_come_back():
-    async def scenario():
-        async with led_by_a() as (cluster, a, b, c):
-            well = "The cluster is healthy: all 3 hosts answer, and host a is the leader."
-            assert await b.health() == (True, well, [])
-            await cluster.kill(c)
-            await pause(6)
-            health = await b.health()
-            assert not health and health.level == "warning"
-            assert health.text == "The cluster works, but host c is down or cut off."
-            [(text, remedy)] = health.problems
-            assert "losing one more voter" in text and "`quorate member remove c`" in remedy
-            await cluster.kill(b)
-            await pause(6)
-            assert await seen(a) == [("no_quorum", "a"), ("down", "b"), ("down", "c")]
-            health = await a.health()
-            assert health.level == "critical" and "1 of 3 voters" in health.text
-            assert "member remove" not in str(health), "it cannot be done without a quorum"
-            with pytest.raises(quorate.Stopped):
-                await b.health()
-            for name in "bc":
-                await cluster.restart(name)
-            await pause(3)
-            assert await a.health()
-
-    run_scenario(scenario())
+async def test_hosts_die_and_come_back():
+    async with led_by_a() as (cluster, a, b, c):
+        well = "The cluster is healthy: all 3 hosts answer, and host a is the leader."
+        assert await b.health() == (True, well, [])
+        await cluster.kill(c)
+        await pause(6)
+        health = await b.health()
+        assert not health and health.level == "warning"
+        assert health.text == "The cluster works, but host c is down or cut off."
+        [(text, remedy)] = health.problems
+        assert "losing one more voter" in text and "`quorate member remove c`" in remedy
+        await cluster.kill(b)
+        await pause(6)
+        assert await seen(a) == [("no_quorum", "a"), ("down", "b"), ("down", "c")]
+        health = await a.health()
+        assert health.level == "critical" and "1 of 3 voters" in health.text
+        assert "member remove" not in str(health), "it cannot be done without a quorum"
+        with pytest.raises(quorate.Stopped):
+            await b.health()
+        for name in "bc":
+            await cluster.restart(name)
+        await pause(3)
+        assert await a.health()
 
 
-def test_a_cut_link_is_no_dead_host_from_wherever_it_is_seen():
-    async def scenario():
-        async with led_by_a() as (cluster, a, b, c):
-            await cut(cluster, "cb")
-            for host in (a, b, c):
-                assert await seen(host) == [("cut", "c", "b")]
-            await cut(cluster, "ca")
-            assert await seen(a) == [("cut_off", "c")]
-            await cut(cluster, "ac", "bc")
-            assert await seen(a) == [("down", "c")]
-            assert "as seen from host c" in (await c.health()).text
-            cluster.world.network.heal()
-            await cut(cluster, "bc", "cb")
-            assert "b and c cannot reach each other" in (await c.health()).text
-
-    run_scenario(scenario())
+async def test_a_cut_link_is_no_dead_host_from_wherever_it_is_seen():
+    async with led_by_a() as (cluster, a, b, c):
+        await cut(cluster, "cb")
+        for host in (a, b, c):
+            assert await seen(host) == [("cut", "c", "b")]
+        await cut(cluster, "ca")
+        assert await seen(a) == [("cut_off", "c")]
+        await cut(cluster, "ac", "bc")
+        assert await seen(a) == [("down", "c")]
+        assert "as seen from host c" in (await c.health()).text
+        cluster.world.network.heal()
+        await cut(cluster, "bc", "cb")
+        assert "b and c cannot reach each other" in (await c.health()).text
 
 
-def test_a_silent_host_does_not_make_it_late_and_an_older_one_is_no_problem():
-    async def scenario():
-        async with led_by_a() as (_, a, b, c):
-            del a.group.requests._handlers[collect.REPORT]
-            assert (await b.health()).text.endswith("all 3 hosts answer, and host a is the leader.")
-            c.group.requests.handle(collect.REPORT, lambda *_: None)
-            async with asyncio.timeout(1):
-                health = await a.health(timeout=1)
-            assert [one.kind for one in health.problems] == ["silent"]
+async def test_a_silent_host_does_not_make_it_late_and_an_older_one_is_no_problem():
+    async with led_by_a() as (_, a, b, c):
+        del a.group.requests._handlers[collect.REPORT]
+        assert (await b.health()).text.endswith("all 3 hosts answer, and host a is the leader.")
+        c.group.requests.handle(collect.REPORT, lambda *_: None)
+        async with asyncio.timeout(1):
+            health = await a.health(timeout=1)
+        assert [one.kind for one in health.problems] == ["silent"]
 
-            b.survey.admin_certificates = lambda: 1 / 0
-            assert ("silent", "b") in await seen(a)
-            assert b.status()["ready"], "a report that fails does its host no harm"
-
-    run_scenario(scenario())
+        b.survey.admin_certificates = lambda: 1 / 0
+        assert ("silent", "b") in await seen(a)
+        assert b.status()["ready"], "a report that fails does its host no harm"
 
 
-def test_disks_fill_and_fail():
-    async def scenario():
-        async with led_by_a() as (cluster, a, _, c):
-            disks = {name: one.disk.model for name, one in cluster.world.machines.items()}
+async def test_disks_fill_and_fail():
+    async with led_by_a() as (cluster, a, _, c):
+        disks = {name: one.disk.model for name, one in cluster.world.machines.items()}
 
-            async def write():
-                with suppress(quorate.Unavailable):
-                    await a.kv.put("k", 1, timeout=1)
-                await pause(2)
+        async def write():
+            with suppress(quorate.Unavailable):
+                await a.kv.put("k", 1, timeout=1)
+            await pause(2)
 
-            disks["c"].full = True
-            await write()
-            assert await seen(a) == [("disk_full", "c")]
-            disks["b"].full = True
-            await write()
-            assert await seen(a) == [("no_quorum", "a"), ("disk_full", "b"), ("disk_full", "c")]
-            assert "recover" not in str(await a.health())
-            disks["b"].full = disks["c"].full = False
-            await write()
-            await pause(3)  # a stalled host must keep up for this long
-            assert await a.health()
-            disks["c"].failing = True
-            await write()
-            assert await seen(c) == [("out_of_service", "c")]
-            shown = overview_of(await c.survey.find(5, details=True), ())["hosts"]
-            assert [one["states"] for one in shown[1:]] == [["unknown"], ["out of service"]]
-
-    run_scenario(scenario())
+        disks["c"].full = True
+        await write()
+        assert await seen(a) == [("disk_full", "c")]
+        disks["b"].full = True
+        await write()
+        assert await seen(a) == [("no_quorum", "a"), ("disk_full", "b"), ("disk_full", "c")]
+        assert "recover" not in str(await a.health())
+        disks["b"].full = disks["c"].full = False
+        await write()
+        await pause(3)  # a stalled host must keep up for this long
+        assert await a.health()
+        disks["c"].failing = True
+        await write()
+        assert await seen(c) == [("out_of_service", "c")]
+        shown = overview_of(await c.survey.find(5, details=True), ())["hosts"]
+        assert [one["states"] for one in shown[1:]] == [["unknown"], ["out of service"]]
 
 
-def test_a_host_that_waits_to_join_says_so():
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            new = await cluster.restart("b", join=True, listen="b:1")
-            assert await seen(new) == [("no_member",)]
-
-    run_scenario(scenario())
+async def test_a_host_that_waits_to_join_says_so():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        new = await cluster.restart("b", join=True, listen="b:1")
+        assert await seen(new) == [("no_member",)]
 
 
 def test_what_reports_tell_beside():
@@ -177,20 +162,17 @@ class Idle(quorate.Agent):
     pass
 
 
-def test_agents_that_nobody_runs(monkeypatch):
+async def test_agents_that_nobody_runs(monkeypatch):
     monkeypatch.setattr(census, "PAGE_AGENTS", 2)
 
-    async def scenario():
-        async with led_by_a() as (cluster, a, _, c):
-            for name in "xyz":
-                await c.agents.start(Idle, name)
-            assert await a.health()
-            await Bindings(c.group).update("z", c.agents.look("z").epoch, status="failed")
-            await pause(1)
-            assert (await a.health()).problems[0].text.endswith("restarted: 'z'.")
-            await c.agents.stop("z")
-            await cluster.kill(c)
-            await pause(10)
-            assert (await a.health()).problems[1].text.startswith("2 agents cannot run: no host")
-
-    run_scenario(scenario())
+    async with led_by_a() as (cluster, a, _, c):
+        for name in "xyz":
+            await c.agents.start(Idle, name)
+        assert await a.health()
+        await Bindings(c.group).update("z", c.agents.look("z").epoch, status="failed")
+        await pause(1)
+        assert (await a.health()).problems[0].text.endswith("restarted: 'z'.")
+        await c.agents.stop("z")
+        await cluster.kill(c)
+        await pause(10)
+        assert (await a.health()).problems[1].text.startswith("2 agents cannot run: no host")

@@ -7,7 +7,6 @@ from hypothesis import strategies as st
 from quorate.hosts.health.history import STEP_S, STEPS, added_up
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.agents.runs.orders import Orders
-from tests.scenarios import run_scenario
 
 
 @settings(max_examples=30)
@@ -22,31 +21,28 @@ def test_nothing_is_lost_or_counted_twice(intervals, phase):
     assert sum(found["seconds"]) == pytest.approx(samples[0][0], abs=0.01)
 
 
-def test_the_work_of_all_hosts_is_added_up_and_then_forgotten(monkeypatch):
+async def test_the_work_of_all_hosts_is_added_up_and_then_forgotten(monkeypatch):
     monkeypatch.setattr("quorate.hosts.health.history.STEP_S", STEP_S / 20)
 
-    async def scenario():
-        async with one_on_b(Orders) as (cluster, agent):
-            a, b, c = cluster.hosts.values()
+    async with one_on_b(Orders) as (cluster, agent):
+        a, b, c = cluster.hosts.values()
 
-            async def totals():
-                found = await a.runtime.history.of_cluster("abc", 1)
-                return {name: round(sum(row)) for name, row in found["counts"].items()}, found
+        async def totals():
+            found = await a.runtime.history.of_cluster("abc", 1)
+            return {name: round(sum(row)) for name, row in found["counts"].items()}, found
 
-            await c.kv.put("before", 1)
-            assert (await totals())[0]["commits"] == 0, "a simulation samples only on request"
-            await agent.many(2)
-            await c.store("prices").put("tea", 3)
-            await b.queue("mail").put(1)
-            await (await anext(c.queue("mail").take())).done()
-            await pause(2)
-            counts, _ = await totals()
-            assert [counts[name] for name in ("runs_done", "jobs_done")] == [1, 1]
-            assert counts["commits"] > 3 and counts["store_writes"] >= 1
-            await cluster.kill("c")
-            await pause(STEPS * STEP_S / 20 + 5)
-            counts, found = await totals()
-            assert (counts["runs_done"], found["missing"]) == (0, ["c"])
-            assert len(a.runtime.history._samples) == STEPS + 2
-
-    run_scenario(scenario())
+        await c.kv.put("before", 1)
+        assert (await totals())[0]["commits"] == 0, "a simulation samples only on request"
+        await agent.many(2)
+        await c.store("prices").put("tea", 3)
+        await b.queue("mail").put(1)
+        await (await anext(c.queue("mail").take())).done()
+        await pause(2)
+        counts, _ = await totals()
+        assert [counts[name] for name in ("runs_done", "jobs_done")] == [1, 1]
+        assert counts["commits"] > 3 and counts["store_writes"] >= 1
+        await cluster.kill("c")
+        await pause(STEPS * STEP_S / 20 + 5)
+        counts, found = await totals()
+        assert (counts["runs_done"], found["missing"]) == (0, ["c"])
+        assert len(a.runtime.history._samples) == STEPS + 2

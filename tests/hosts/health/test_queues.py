@@ -87,33 +87,30 @@ def check_reports(count):
     run_scenario(scenario())
 
 
-def test_a_stage_without_a_worker_is_named_unless_a_host_cannot_say(monkeypatch):
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, c = cluster.hosts.values()
-            line = b.pipeline("scans", same, forever)
-            first = asyncio.create_task(line.work(same))
-            await line.put(1)
-            for name in "vwxy":
-                await a.queue(name).put(1)
-            await pause(LATE_S)
-            texts = await reported(a)
-            assert "'scans' has 1 ready job and no worker for stage 1" in texts[0]
-            assert texts[3:] == ["Ready jobs have no worker in 2 more queues."]
+async def test_a_stage_without_a_worker_is_named_unless_a_host_cannot_say(monkeypatch):
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        line = b.pipeline("scans", same, forever)
+        first = asyncio.create_task(line.work(same))
+        await line.put(1)
+        for name in "vwxy":
+            await a.queue(name).put(1)
+        await pause(LATE_S)
+        texts = await reported(a)
+        assert "'scans' has 1 ready job and no worker for stage 1" in texts[0]
+        assert texts[3:] == ["Ready jobs have no worker in 2 more queues."]
 
-            with monkeypatch.context() as patch:  # as in an earlier release
-                patch.delitem(c.group.requests._handlers, client_registry.CONSUMERS)
-                assert await reported(a) == []
-                assert (await a.request("queues.show", name="v"))["unanswered"] == ["c"]
-            await cluster.kill(c)
-            await pause(6)
+        with monkeypatch.context() as patch:  # as in an earlier release
+            patch.delitem(c.group.requests._handlers, client_registry.CONSUMERS)
             assert await reported(a) == []
-            page = await a.request("queues.activity", after="scans", limit=2)
-            assert [one["name"] for one in page["queues"]] == ["v", "w"]
-            assert (page["after"], page["unanswered"]) == ("w", ["c"])
-            first.cancel()
-
-    run_scenario(scenario())
+            assert (await a.request("queues.show", name="v"))["unanswered"] == ["c"]
+        await cluster.kill(c)
+        await pause(6)
+        assert await reported(a) == []
+        page = await a.request("queues.activity", after="scans", limit=2)
+        assert [one["name"] for one in page["queues"]] == ["v", "w"]
+        assert (page["after"], page["unanswered"]) == ("w", ["c"])
+        first.cancel()
 
 
 @pytest.mark.parametrize("kind", KEPT_S)
@@ -132,54 +129,45 @@ def test_a_consumer_is_forgotten_some_time_after_its_last_request(kind):
 @pytest.mark.parametrize(
     ("name", "typed"), [("a b", "'a b'"), ("-x", "-- <name>"), ("a`b`c", "-- <name>")]
 )
-def test_the_remedy_never_names_another_queue(name, typed):
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            await cluster.hosts["a"].queue(name).put(1)
-            await pause(LATE_S)
-            [problem] = (await cluster.hosts["a"].health()).problems
-            assert problem.remedy.endswith(f"`quorate queue purge {typed}`.")
-
-    run_scenario(scenario())
+async def test_the_remedy_never_names_another_queue(name, typed):
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        await cluster.hosts["a"].queue(name).put(1)
+        await pause(LATE_S)
+        [problem] = (await cluster.hosts["a"].health()).problems
+        assert problem.remedy.endswith(f"`quorate queue purge {typed}`.")
 
 
-def test_listed_jobs_have_times_on_request():
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            await a.queue("mail").put(1, request_id="first")
-            await pause(7)
-            await a.queue("mail").put(2, request_id="second", delay=60)
-            first, second = (await a.request("queues.jobs", name="mail", times=True))["jobs"]
-            assert second["enqueued"] - first["enqueued"] == pytest.approx(7, abs=0.5)
-            assert second["due"] - second["enqueued"] == pytest.approx(60, abs=0.5)
-            assert "due" not in first
-            assert "enqueued" not in (await a.request("queues.jobs", name="mail"))["jobs"][0]
-
-    run_scenario(scenario())
+async def test_listed_jobs_have_times_on_request():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        await a.queue("mail").put(1, request_id="first")
+        await pause(7)
+        await a.queue("mail").put(2, request_id="second", delay=60)
+        first, second = (await a.request("queues.jobs", name="mail", times=True))["jobs"]
+        assert second["enqueued"] - first["enqueued"] == pytest.approx(7, abs=0.5)
+        assert second["due"] - second["enqueued"] == pytest.approx(60, abs=0.5)
+        assert "due" not in first
+        assert "enqueued" not in (await a.request("queues.jobs", name="mail"))["jobs"][0]
 
 
-def test_all_dead_letters_are_retried_once():
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            queue = a.queue("mail", retry=quorate.Retry(1, on=KeyError), ttl=50, key_limit=2)
+async def test_all_dead_letters_are_retried_once():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        queue = a.queue("mail", retry=quorate.Retry(1, on=KeyError), ttl=50, key_limit=2)
 
-            async def fail(_):
-                raise KeyError
+        async def fail(_):
+            raise KeyError
 
-            worker = asyncio.create_task(queue.work(fail, concurrency=50))
-            await queue.put_many(range(450))
+        worker = asyncio.create_task(queue.work(fail, concurrency=50))
+        await queue.put_many(range(450))
+        await pause(2)
+        for _ in range(2):
+            done = await a.request("queues.retry_failed", name="mail", request_id="once")
+            assert done == {"retried": 450}
             await pause(2)
-            for _ in range(2):
-                done = await a.request("queues.retry_failed", name="mail", request_id="once")
-                assert done == {"retried": 450}
-                await pause(2)
-            shown = await a.request("queues.show", name="mail")
-            assert (shown["failed"], shown["failures_total"]) == (450, 900)
-            options = shown["options"]
-            assert (options["retry"], options["ttl"], options["key_limit"]) == (1, 50, 2)
-            assert options["retry_on"][0].endswith("KeyError")
-            worker.cancel()
-
-    run_scenario(scenario())
+        shown = await a.request("queues.show", name="mail")
+        assert (shown["failed"], shown["failures_total"]) == (450, 900)
+        options = shown["options"]
+        assert (options["retry"], options["ttl"], options["key_limit"]) == (1, 50, 2)
+        assert options["retry_on"][0].endswith("KeyError")
+        worker.cancel()

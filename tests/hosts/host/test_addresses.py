@@ -16,6 +16,8 @@ from quorate.hosts.membership.addresses import OwnAddress, PeerBook
 from quorate.hosts.settings.config import Settings
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.runner(run=run_real)
+
 SECRET = "a secret for tests, long enough"
 
 
@@ -62,63 +64,53 @@ def test_a_host_that_moved_takes_part_again_by_itself(
     run_real(scenario())
 
 
-def test_a_majority_that_moved_finds_together_though_each_knows_only_its_own_address() -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
-            await cluster.hosts["a"].kv.put("k", 1)
-            await cluster.stop_host("a")
-            await cluster.stop_host("b")
-            new = dict(zip("ab", free_addresses(2), strict=True))
-            for mover in "ab":
-                await cluster.restart(mover, peers=only_own(cluster, mover, new[mover]))
-            await agreed(cluster, {**cluster.peers, **new})
-            assert await cluster.hosts["b"].kv.get("k") == 1
-
-    run_real(scenario())
-
-
-def test_a_whole_cluster_starts_at_new_addresses_that_its_settings_name() -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
-            await cluster.hosts["a"].kv.put("k", 1)
-            for host_id in "abc":
-                await cluster.stop_host(host_id)
-            cluster.peers = dict(zip("abc", free_addresses(3), strict=True))
-            for host_id in "abc":
-                await cluster.restart(host_id)
-            await agreed(cluster, cluster.peers)
-            assert await cluster.hosts["c"].kv.get("k") == 1
-
-    run_real(scenario())
+async def test_a_majority_that_moved_finds_together_though_each_knows_only_its_own_address() -> (
+    None
+):
+    async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
+        await cluster.hosts["a"].kv.put("k", 1)
+        await cluster.stop_host("a")
+        await cluster.stop_host("b")
+        new = dict(zip("ab", free_addresses(2), strict=True))
+        for mover in "ab":
+            await cluster.restart(mover, peers=only_own(cluster, mover, new[mover]))
+        await agreed(cluster, {**cluster.peers, **new})
+        assert await cluster.hosts["b"].kv.get("k") == 1
 
 
-def test_two_hosts_swap_their_addresses() -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
-            old = dict(cluster.peers)
-            await cluster.stop_host("a")
-            await cluster.stop_host("b")
-            for one, other in ("ab", "ba"):
-                await cluster.restart(one, peers=only_own(cluster, one, old[other]))
-            await agreed(cluster, {"a": old["b"], "b": old["a"], "c": old["c"]})
+async def test_a_whole_cluster_starts_at_new_addresses_that_its_settings_name() -> None:
+    async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
+        await cluster.hosts["a"].kv.put("k", 1)
+        for host_id in "abc":
+            await cluster.stop_host(host_id)
+        cluster.peers = dict(zip("abc", free_addresses(3), strict=True))
+        for host_id in "abc":
+            await cluster.restart(host_id)
+        await agreed(cluster, cluster.peers)
+        assert await cluster.hosts["c"].kv.get("k") == 1
 
-    run_real(scenario())
+
+async def test_two_hosts_swap_their_addresses() -> None:
+    async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
+        old = dict(cluster.peers)
+        await cluster.stop_host("a")
+        await cluster.stop_host("b")
+        for one, other in ("ab", "ba"):
+            await cluster.restart(one, peers=only_own(cluster, one, old[other]))
+        await agreed(cluster, {"a": old["b"], "b": old["a"], "c": old["c"]})
 
 
-def test_an_address_given_on_purpose_stays_until_the_host_moves(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        listen, other, elsewhere = free_addresses(3)
-        for _ in range(2):
-            async with Host.open(tmp_path / "a", listen=listen, **FAST) as host:
-                await host.ready()
-                if at(host)["a"] != other:
-                    await host.members.readdress("a", other)
-                assert host.runtime.own_address.moved_to(host.configuration) is None
-                assert at(host) == {"a": other}
-        async with Host.open(tmp_path / "a", listen=elsewhere, **FAST) as host:
-            await host.wait_until(lambda: at(host) == {"a": elsewhere} or None, 10, str(at(host)))
-
-    run_real(scenario())
+async def test_an_address_given_on_purpose_stays_until_the_host_moves(tmp_path: Path) -> None:
+    listen, other, elsewhere = free_addresses(3)
+    for _ in range(2):
+        async with Host.open(tmp_path / "a", listen=listen, **FAST) as host:
+            await host.ready()
+            if at(host)["a"] != other:
+                await host.members.readdress("a", other)
+            assert host.runtime.own_address.moved_to(host.configuration) is None
+            assert at(host) == {"a": other}
+    async with Host.open(tmp_path / "a", listen=elsewhere, **FAST) as host:
+        await host.wait_until(lambda: at(host) == {"a": elsewhere} or None, 10, str(at(host)))
 
 
 def test_a_host_that_moves_back_before_it_knew_that_the_group_had_heard_tells_it_again(
@@ -146,34 +138,28 @@ def test_who_adds_a_host_says_where_it_is_and_who_founds_a_group_only_guesses(
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:0", "0.0.0.0:7401", "[::]:7401", "nowhere"])
-def test_an_address_that_nobody_can_dial_is_refused_and_hurts_nobody(address: str) -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            for order in (a.members.add("d", address), a.members.readdress("b", address)):
-                with pytest.raises(ConfigError):
-                    await order
-            assert at(a) == cluster.peers
-
-    run_real(scenario())
+async def test_an_address_that_nobody_can_dial_is_refused_and_hurts_nobody(address: str) -> None:
+    async with Cluster.local(3, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        for order in (a.members.add("d", address), a.members.readdress("b", address)):
+            with pytest.raises(ConfigError):
+                await order
+        assert at(a) == cluster.peers
 
 
-def test_a_host_lives_with_an_address_in_its_log_that_nobody_can_dial(
+async def test_a_host_lives_with_an_address_in_its_log_that_nobody_can_dial(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Earlier releases let one in."""
     monkeypatch.setattr(members, "check_dialled", lambda address: address)
 
-    async def scenario() -> None:
-        async with Cluster.local(3, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            with pytest.raises(Unavailable):
-                await a.members.add("d", "127.0.0.1:0", timeout=0.5)
-            await a.kv.put("k", 1)
-            await cluster.ready()
-            await a.members.remove("d")
-
-    run_real(scenario())
+    async with Cluster.local(3, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        with pytest.raises(Unavailable):
+            await a.members.add("d", "127.0.0.1:0", timeout=0.5)
+        await a.kv.put("k", 1)
+        await cluster.ready()
+        await a.members.remove("d")
 
 
 # --- a host that listens on every address ---------------------------------------------------------
@@ -269,31 +255,25 @@ def test_members_that_do_not_know_their_address_are_found_by_who_reaches_them() 
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
-def test_a_host_that_knows_nobody_is_taken_in_by_members_that_prove_themselves(
+async def test_a_host_that_knows_nobody_is_taken_in_by_members_that_prove_themselves(
     secret: str | None,
 ) -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, secret=secret, **FAST) as cluster:
-            address = free_addresses(1)[0]
-            new = await cluster.restart("d", listen=address, peers={}, join=True)
-            member = await cluster.hosts["a"].members.add("d", address)
-            assert member.role == "voter"
-            await agreed(cluster, {**cluster.peers, "d": address})
-            assert set(new.runtime.mesh.peers) == set("abc")
-
-    run_real(scenario())
+    async with Cluster.local(3, secret=secret, **FAST) as cluster:
+        address = free_addresses(1)[0]
+        new = await cluster.restart("d", listen=address, peers={}, join=True)
+        member = await cluster.hosts["a"].members.add("d", address)
+        assert member.role == "voter"
+        await agreed(cluster, {**cluster.peers, "d": address})
+        assert set(new.runtime.mesh.peers) == set("abc")
 
 
-def test_nobody_takes_in_a_host_without_the_secret(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with (
-            Host("a", data=tmp_path / "a", **FAST) as host,
-            Host("b", data=tmp_path / "b", join=True, secret=SECRET, **FAST) as waiting,
-        ):
-            await host.ready()
-            with pytest.raises(Unavailable):
-                await host.members.add("b", waiting.address, timeout=1)
-            assert waiting.members.list() == []
-            assert waiting.runtime.mesh.peers == {}
-
-    run_real(scenario())
+async def test_nobody_takes_in_a_host_without_the_secret(tmp_path: Path) -> None:
+    async with (
+        Host("a", data=tmp_path / "a", **FAST) as host,
+        Host("b", data=tmp_path / "b", join=True, secret=SECRET, **FAST) as waiting,
+    ):
+        await host.ready()
+        with pytest.raises(Unavailable):
+            await host.members.add("b", waiting.address, timeout=1)
+        assert waiting.members.list() == []
+        assert waiting.runtime.mesh.peers == {}

@@ -17,6 +17,8 @@ from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass
 from quorate.core.group.guards.limit import Budget
 
+pytestmark = pytest.mark.runner(run=asyncio.run)
+
 
 class Account(quorate.Agent):
     async def add(self, amount: int) -> int:
@@ -43,39 +45,30 @@ async def one_host(folder: Path) -> AsyncGenerator[tuple[quorate.Host, str]]:
         yield host, str(host.admin_address)
 
 
-def test_a_member_with_a_wrong_address(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with one_host(tmp_path) as (host, admin):
-            remedy = "peer address.*quorate member address b HOST:PORT"
-            with pytest.raises(quorate.Unavailable, match=remedy):
-                await host.members.add("b", admin, timeout=2)
-            with pytest.raises(quorate.MembershipRefused, match=f"as staging.*{remedy}"):
-                await host.members.add("b", admin)
-
-    asyncio.run(main())
+async def test_a_member_with_a_wrong_address(tmp_path: Path) -> None:
+    async with one_host(tmp_path) as (host, admin):
+        remedy = "peer address.*quorate member address b HOST:PORT"
+        with pytest.raises(quorate.Unavailable, match=remedy):
+            await host.members.add("b", admin, timeout=2)
+        with pytest.raises(quorate.MembershipRefused, match=f"as staging.*{remedy}"):
+            await host.members.add("b", admin)
 
 
-def test_wrong_arguments_for_agents_and_steps(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with one_host(tmp_path) as (host, admin), quorate.connect(admin) as client:
-            for agents in cast(list[Any], [host.agents, client.agents]):
-                with pytest.raises(quorate.UsageError, match=r'agents.get\(Account, "name"\)'):
-                    agents.get(Account)
-            with pytest.raises(quorate.UsageError, match="args= must be a dict"):
-                await host.agents.start(Account, "ann", args=cast(Any, (5,)))
-            with pytest.raises(quorate.QuorateError, match="the name of the step is missing"):
-                await host.agents.get(Account, "ann").pay()
-
-    asyncio.run(main())
+async def test_wrong_arguments_for_agents_and_steps(tmp_path: Path) -> None:
+    async with one_host(tmp_path) as (host, admin), quorate.connect(admin) as client:
+        for agents in cast(list[Any], [host.agents, client.agents]):
+            with pytest.raises(quorate.UsageError, match=r'agents.get\(Account, "name"\)'):
+                agents.get(Account)
+        with pytest.raises(quorate.UsageError, match="args= must be a dict"):
+            await host.agents.start(Account, "ann", args=cast(Any, (5,)))
+        with pytest.raises(quorate.QuorateError, match="the name of the step is missing"):
+            await host.agents.get(Account, "ann").pay()
 
 
-def test_a_client_that_dials_the_peer_port(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with one_host(tmp_path) as (host, _):
-            with pytest.raises(quorate.Unavailable, match="admin port, not its peer port"):
-                await quorate.connect(str(host.address), timeout=2).start()
-
-    asyncio.run(main())
+async def test_a_client_that_dials_the_peer_port(tmp_path: Path) -> None:
+    async with one_host(tmp_path) as (host, _):
+        with pytest.raises(quorate.Unavailable, match="admin port, not its peer port"):
+            await quorate.connect(str(host.address), timeout=2).start()
 
 
 def test_a_sync_client_on_the_loop_of_its_host(
@@ -100,32 +93,26 @@ def test_a_missing_module_mentions_pythonpath() -> None:
     assert "PYTHONPATH" not in str(caught.value)
 
 
-def test_with_instead_of_async_with(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with one_host(tmp_path) as (host, admin), quorate.connect(admin) as client:
-            managers: list[Any] = [quorate.Cluster.local(1, folder=tmp_path)]
-            for one in (host, client):
-                managers += [one, one.lock("l"), one.semaphore("s", 2), one.session()]
-                managers += [one.election("e").campaign(), one.breaker("b")]
-                managers.append(one.limit("r", 5).take())
-            for manager in managers:
-                with pytest.raises(TypeError, match="async with"), manager:
-                    pass
-                assert not hasattr(manager, "__enter__")
-                assert not isinstance(manager, AbstractContextManager)
-                assert inspect.isawaitable(manager) == isinstance(manager, Budget)
-                assert inspect.getmembers(manager.__class__)
-
-    asyncio.run(main())
+async def test_with_instead_of_async_with(tmp_path: Path) -> None:
+    async with one_host(tmp_path) as (host, admin), quorate.connect(admin) as client:
+        managers: list[Any] = [quorate.Cluster.local(1, folder=tmp_path)]
+        for one in (host, client):
+            managers += [one, one.lock("l"), one.semaphore("s", 2), one.session()]
+            managers += [one.election("e").campaign(), one.breaker("b")]
+            managers.append(one.limit("r", 5).take())
+        for manager in managers:
+            with pytest.raises(TypeError, match="async with"), manager:
+                pass
+            assert not hasattr(manager, "__enter__")
+            assert not isinstance(manager, AbstractContextManager)
+            assert inspect.isawaitable(manager) == isinstance(manager, Budget)
+            assert inspect.getmembers(manager.__class__)
 
 
-def test_the_wrong_statement_in_an_agent_is_a_type_error(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with one_host(tmp_path) as (_, admin), quorate.connect(admin) as client:
-            with pytest.raises(TypeError, match="async with"):
-                await client.agents.get(Account, "ann").lock_wrongly()
-
-    asyncio.run(main())
+async def test_the_wrong_statement_in_an_agent_is_a_type_error(tmp_path: Path) -> None:
+    async with one_host(tmp_path) as (_, admin), quorate.connect(admin) as client:
+        with pytest.raises(TypeError, match="async with"):
+            await client.agents.get(Account, "ann").lock_wrongly()
 
 
 def test_async_with_on_a_sync_object(tmp_path: Path) -> None:
@@ -143,15 +130,12 @@ def test_async_with_on_a_sync_object(tmp_path: Path) -> None:
             assert not isinstance(manager, AbstractAsyncContextManager)
 
 
-def test_a_method_and_its_arguments_instead_of_a_call(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with one_host(tmp_path) as (host, admin), quorate.connect(admin) as client:
-            for runs in cast(list[Any], [host.runs, client.runs]):
-                with pytest.raises(TypeError, match=r"runs.start\(\) takes a call on an agent's"):
-                    await runs.start(Account.pay, 1)
-                with pytest.raises(TypeError, match=r"runs.schedule\(\) takes a call on an agent"):
-                    await runs.schedule("daily", Account.pay, 1, every=60)
-            with pytest.raises(TypeError, match=r'write quorate.step\("name", function'):
-                await host.agents.get(Account, "ann").pay_without_a_name()
-
-    asyncio.run(main())
+async def test_a_method_and_its_arguments_instead_of_a_call(tmp_path: Path) -> None:
+    async with one_host(tmp_path) as (host, admin), quorate.connect(admin) as client:
+        for runs in cast(list[Any], [host.runs, client.runs]):
+            with pytest.raises(TypeError, match=r"runs.start\(\) takes a call on an agent's"):
+                await runs.start(Account.pay, 1)
+            with pytest.raises(TypeError, match=r"runs.schedule\(\) takes a call on an agent"):
+                await runs.schedule("daily", Account.pay, 1, every=60)
+        with pytest.raises(TypeError, match=r'write quorate.step\("name", function'):
+            await host.agents.get(Account, "ann").pay_without_a_name()

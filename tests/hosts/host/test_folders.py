@@ -14,6 +14,8 @@ from quorate.hosts.membership.bootstrap import decide
 from tests.hosts.agents.conftest import until
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.runner(run=run_real)
+
 EMPTY = {"folder": "f", "empty": 1, "found": 0}
 HAS_A_LOG = {"folder": "g", "empty": 0, "found": 0}
 
@@ -57,90 +59,78 @@ def test_found_does_not_go_ahead_without_a_majority() -> None:
     assert pair.folders is None
 
 
-def test_a_host_with_an_empty_folder_is_taken_in_anew() -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, **FAST) as cluster:
-            leader = await cluster.leader()
-            await leader.kv.put("kept", 1)
-            lost = next(host for host in cluster.hosts.values() if host is not leader)
-            before = lost.configuration
-            await cluster.kill(lost)
-            shutil.rmtree(lost.data)
-            again = await cluster.restart(lost.id)
-            await again.ready()
-            assert await again.kv.get("kept") == 1
-            folder = again.driver.journal.folder_id
-            assert not before.names(lost.id, folder)
-            await until(lambda: leader.configuration.names(lost.id, folder))
-            assert leader.configuration.is_voter(lost.id)
-            assert leader.configuration.group == before.group != ""
-            await until(lambda: again.status()["waits_for"] is None)
-
-    run_real(scenario())
+async def test_a_host_with_an_empty_folder_is_taken_in_anew() -> None:
+    async with Cluster.local(3, **FAST) as cluster:
+        leader = await cluster.leader()
+        await leader.kv.put("kept", 1)
+        lost = next(host for host in cluster.hosts.values() if host is not leader)
+        before = lost.configuration
+        await cluster.kill(lost)
+        shutil.rmtree(lost.data)
+        again = await cluster.restart(lost.id)
+        await again.ready()
+        assert await again.kv.get("kept") == 1
+        folder = again.driver.journal.folder_id
+        assert not before.names(lost.id, folder)
+        await until(lambda: leader.configuration.names(lost.id, folder))
+        assert leader.configuration.is_voter(lost.id)
+        assert leader.configuration.group == before.group != ""
+        await until(lambda: again.status()["waits_for"] is None)
 
 
-def test_two_empty_hosts_wait_for_the_log_that_is_left() -> None:
+async def test_two_empty_hosts_wait_for_the_log_that_is_left() -> None:
     """They do not bootstrap a group, either alone or next to the host that returns."""
 
-    async def scenario() -> None:
-        async with Cluster.local(3, **FAST) as cluster:
-            leader = await cluster.leader()
-            await leader.kv.put("kept", 1)
-            await cluster.hosts["a"].ready()
-            for host_id in "abc":
-                await cluster.kill(host_id)
-            for host_id in "bc":
-                shutil.rmtree(Path(cluster.folder) / host_id)
-            b, c = [await cluster.restart(host_id) for host_id in "bc"]
-            with pytest.raises(Exception, match="a has not answered"):
-                await b.ready(1.5)
-            a = await cluster.restart("a")
-            await until(lambda: "a has a log" in _waits(b))
-            assert [b.leader, c.leader, b.configuration.members] == [None, None, ()]
-            await until(lambda: "b, c came back with a different" in _waits(a))
-            assert "recover" in _waits(a)
-
-    run_real(scenario())
+    async with Cluster.local(3, **FAST) as cluster:
+        leader = await cluster.leader()
+        await leader.kv.put("kept", 1)
+        await cluster.hosts["a"].ready()
+        for host_id in "abc":
+            await cluster.kill(host_id)
+        for host_id in "bc":
+            shutil.rmtree(Path(cluster.folder) / host_id)
+        b, c = [await cluster.restart(host_id) for host_id in "bc"]
+        with pytest.raises(Exception, match="a has not answered"):
+            await b.ready(1.5)
+        a = await cluster.restart("a")
+        await until(lambda: "a has a log" in _waits(b))
+        assert [b.leader, c.leader, b.configuration.members] == [None, None, ()]
+        await until(lambda: "b, c came back with a different" in _waits(a))
+        assert "recover" in _waits(a)
 
 
-def test_a_removal_past_a_majority_is_refused_unless_forced() -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, **FAST) as cluster:
-            leader = await cluster.leader()
-            one, other = [host_id for host_id in cluster.hosts if host_id != leader.id]
-            await cluster.kill(one)
-            with pytest.raises(MembershipRefused, match=f"{one} cannot be reached"):
-                await leader.members.remove(other, timeout=2)
-            await leader.members.remove(one)
-            await leader.kv.put("still", "writes")
-
-    run_real(scenario())
+async def test_a_removal_past_a_majority_is_refused_unless_forced() -> None:
+    async with Cluster.local(3, **FAST) as cluster:
+        leader = await cluster.leader()
+        one, other = [host_id for host_id in cluster.hosts if host_id != leader.id]
+        await cluster.kill(one)
+        with pytest.raises(MembershipRefused, match=f"{one} cannot be reached"):
+            await leader.members.remove(other, timeout=2)
+        await leader.members.remove(one)
+        await leader.kv.put("still", "writes")
 
 
-def test_no_read_is_answered_from_a_copy_that_was_found_wrong(
+async def test_no_read_is_answered_from_a_copy_that_was_found_wrong(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario() -> None:
-        async with Cluster.local(3, digest_interval_s=0.1, **FAST) as cluster:
-            leader = await cluster.leader()
-            await leader.kv.put("kept", "right")
-            wrong = next(host for host in cluster.hosts.values() if host is not leader)
-            await wrong.ready()
-            machine: Machine = wrong.machine
-            machine._digest.update(1, 1, [b"a bit that fell over"])
-            await leader.kv.put("more", 1)
-            error = await asyncio.wait_for(wrong.wait_stopped(), 10)
-            assert isinstance(
-                error, InvariantBroken
-            ) and "differs from that of the other hosts" in str(error)
-            await cluster.kill(wrong)
-            again = await cluster.restart(wrong.id)
-            assert await again.kv.get("kept", timeout=10) == "right"
-            assert (again.data / "set-aside" / "1" / "log").is_dir(), "the copy is kept"
-            await cluster.kill(again)
-            await cluster.restart(wrong.id)  # it is admitted permanently
-
-    run_real(scenario())
+    async with Cluster.local(3, digest_interval_s=0.1, **FAST) as cluster:
+        leader = await cluster.leader()
+        await leader.kv.put("kept", "right")
+        wrong = next(host for host in cluster.hosts.values() if host is not leader)
+        await wrong.ready()
+        machine: Machine = wrong.machine
+        machine._digest.update(1, 1, [b"a bit that fell over"])
+        await leader.kv.put("more", 1)
+        error = await asyncio.wait_for(wrong.wait_stopped(), 10)
+        assert isinstance(error, InvariantBroken) and "differs from that of the other hosts" in str(
+            error
+        )
+        await cluster.kill(wrong)
+        again = await cluster.restart(wrong.id)
+        assert await again.kv.get("kept", timeout=10) == "right"
+        assert (again.data / "set-aside" / "1" / "log").is_dir(), "the copy is kept"
+        await cluster.kill(again)
+        await cluster.restart(wrong.id)  # it is admitted permanently
 
 
 def _waits(host: object) -> str:

@@ -90,37 +90,33 @@ def test_slow_links_cause_elections_without_the_comparison(monkeypatch: pytest.M
     assert run(elections_under(all_slow))[1] > 0
 
 
-def test_a_second_slow_leader_is_replaced_too() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3) as cluster:
-            network = cluster.world.network
-            for _ in range(2):
-                leader = await cluster.leader()
-                follower = next(host for host in cluster.hosts.values() if host is not leader)
-                for link in network.of(leader.id):
-                    link.fault.slow_s = 0.25
-                for _ in range(5):
-                    await follower.kv.put("key", 1)
-                assert follower.leader != leader.id
-                network.heal()
-                await asyncio.sleep(30)  # tidy-ok: virtual time
-
-    run(scenario())
+@pytest.mark.runner(run=run)
+async def test_a_second_slow_leader_is_replaced_too() -> None:
+    async with VirtualCluster.local(3) as cluster:
+        network = cluster.world.network
+        for _ in range(2):
+            leader = await cluster.leader()
+            follower = next(host for host in cluster.hosts.values() if host is not leader)
+            for link in network.of(leader.id):
+                link.fault.slow_s = 0.25
+            for _ in range(5):
+                await follower.kv.put("key", 1)
+            assert follower.leader != leader.id
+            network.heal()
+            await asyncio.sleep(30)  # tidy-ok: virtual time
 
 
 @pytest.mark.parametrize("killed_after_s", [1.0, 1.3, 1.6, 1.9])
-def test_followers_on_slow_links_do_not_split_the_vote(killed_after_s: float) -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3) as cluster:
-            leader = await cluster.leader()
-            follower = next(host for host in cluster.hosts.values() if host is not leader)
-            await follower.kv.put("key", 0)
-            for link in cluster.world.network.links.values():
-                link.fault.slow_s = 0.075
-            await asyncio.sleep(killed_after_s)  # tidy-ok: virtual time
-            term = follower.status()["term"]
-            await cluster.kill(leader)
-            await follower.kv.put("key", 1)
-            assert follower.status()["term"] == term + 1
-
-    run(scenario())
+@pytest.mark.runner(run=run)
+async def test_followers_on_slow_links_do_not_split_the_vote(killed_after_s: float) -> None:
+    async with VirtualCluster.local(3) as cluster:
+        leader = await cluster.leader()
+        follower = next(host for host in cluster.hosts.values() if host is not leader)
+        await follower.kv.put("key", 0)
+        for link in cluster.world.network.links.values():
+            link.fault.slow_s = 0.075
+        await asyncio.sleep(killed_after_s)  # tidy-ok: virtual time
+        term = follower.status()["term"]
+        await cluster.kill(leader)
+        await follower.kv.put("key", 1)
+        assert follower.status()["term"] == term + 1

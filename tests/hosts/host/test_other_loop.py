@@ -160,15 +160,13 @@ def test_what_needs_no_waiting_works_in_any_thread(there: Thread) -> None:
     assert there.run(counter.add(0)) == before + 30
 
 
-def test_a_store_is_first_named_where_no_loop_runs(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Host.open(tmp_path / "a") as host:
-            await host.ready()
-            store = await asyncio.to_thread(host.store, "first")
-            await store.put("k", 1)
-            assert await host.store("first").get("k") == 1
-
-    asyncio.run(scenario())
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_store_is_first_named_where_no_loop_runs(tmp_path: Path) -> None:
+    async with Host.open(tmp_path / "a") as host:
+        await host.ready()
+        store = await asyncio.to_thread(host.store, "first")
+        await store.put("k", 1)
+        assert await host.store("first").get("k") == 1
 
 
 def test_a_host_is_stopped_from_another_loop(tmp_path: Path) -> None:

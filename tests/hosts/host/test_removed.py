@@ -100,18 +100,16 @@ def test_a_joining_host_is_not_removed_by_the_configurations_that_it_replays(nam
     on_cluster(4, test)
 
 
-def test_a_host_that_was_down_learns_of_its_removal_in_the_handshake():
-    async def main():
-        async with quorate.Cluster.local(3, **FAST) as cluster:
-            member = cluster.hosts["a"]
-            await cluster.kill("c")
-            await member.members.remove("c", timeout=30, retry=5)
-            while any("c" in host.mesh.peers for host in cluster.hosts.values()):
-                await pause(0.1)
-            removed = await cluster.restart("c")
-            while removed.status()["role"] != "removed":
-                await pause(0.1)
-            with pytest.raises(quorate.RemovedFromCluster):
-                await removed.kv.put("key", 1)
-
-    run_real(main())
+@pytest.mark.runner(run=run_real)
+async def test_a_host_that_was_down_learns_of_its_removal_in_the_handshake():
+    async with quorate.Cluster.local(3, **FAST) as cluster:
+        member = cluster.hosts["a"]
+        await cluster.kill("c")
+        await member.members.remove("c", timeout=30, retry=5)
+        while any("c" in host.mesh.peers for host in cluster.hosts.values()):
+            await pause(0.1)
+        removed = await cluster.restart("c")
+        while removed.status()["role"] != "removed":
+            await pause(0.1)
+        with pytest.raises(quorate.RemovedFromCluster):
+            await removed.kv.put("key", 1)

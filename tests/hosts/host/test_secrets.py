@@ -24,17 +24,15 @@ def told() -> list[str]:
     return [repr(one) for one in ours]
 
 
-def test_nothing_of_a_running_host_shows_a_secret_in_its_repr(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        secrets = {"secret": SECRET, "admin_token": TOKEN}
-        async with Host("a", data=tmp_path / "a", admin="127.0.0.1:0", **secrets, **FAST) as host:
-            await host.ready()
-            assert (host.settings.secret, host.settings.admin_token) == (SECRET, TOKEN)
-            texts = told()
-            assert any(text.startswith("Settings(") for text in texts)
-            assert [text for text in texts if SECRET in text or TOKEN in text] == []
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_nothing_of_a_running_host_shows_a_secret_in_its_repr(tmp_path: Path) -> None:
+    secrets = {"secret": SECRET, "admin_token": TOKEN}
+    async with Host("a", data=tmp_path / "a", admin="127.0.0.1:0", **secrets, **FAST) as host:
+        await host.ready()
+        assert (host.settings.secret, host.settings.admin_token) == (SECRET, TOKEN)
+        texts = told()
+        assert any(text.startswith("Settings(") for text in texts)
+        assert [text for text in texts if SECRET in text or TOKEN in text] == []
 
 
 @pytest.mark.parametrize("name", SECRETS)

@@ -15,7 +15,6 @@ from quorate.core.error_logging import (
 )
 from quorate.hosts.admin.metric_names import current
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import run_scenario
 
 FULL = quorate.Overloaded("no room")
 
@@ -85,56 +84,48 @@ async def refuse(*_, **__):
 
 
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_every_host_shows_the_leaders_lasting_errors_until_they_end(monkeypatch, count):
-    async def scenario():
-        async with VirtualCluster.local(count) as cluster:
-            leader = await cluster.leader()
-            leader.agents.register(Clerk)
-            clerk = await leader.agents.start(Clerk, "one")
-            for number in range(5):
-                await leader.runs.schedule(f"tick{number}", clerk.work(), every=2)
-            with monkeypatch.context() as patch:
-                patch.setattr(leader.group, "propose", refuse)
-                await pause(30)
-                for host in cluster.hosts.values():
-                    health = await host.health()
-                    assert health.level == "warning"
-                    assert {(one.kind, one.hosts) for one in health.problems} == {
-                        ("lasting_error", (leader.id,))
-                    }
-                    assert "schedule 'tick" in health.text
-                    assert "Overloaded: no room" in health.problems[0].text
-                    assert "has 2 more lasting errors" in health.problems[3].text
-                metrics = {name: value for name, _, value in current(leader.statistics())}
-                assert metrics["quorate_lasting_errors"] == 5
-            await pause(15)
-            assert await leader.health()
-            assert leader.statistics()["lasting"] == {"errors": 0, "errors_total": 5}
-
-    run_scenario(scenario())
+async def test_every_host_shows_the_leaders_lasting_errors_until_they_end(monkeypatch, count):
+    async with VirtualCluster.local(count) as cluster:
+        leader = await cluster.leader()
+        leader.agents.register(Clerk)
+        clerk = await leader.agents.start(Clerk, "one")
+        for number in range(5):
+            await leader.runs.schedule(f"tick{number}", clerk.work(), every=2)
+        with monkeypatch.context() as patch:
+            patch.setattr(leader.group, "propose", refuse)
+            await pause(30)
+            for host in cluster.hosts.values():
+                health = await host.health()
+                assert health.level == "warning"
+                assert {(one.kind, one.hosts) for one in health.problems} == {
+                    ("lasting_error", (leader.id,))
+                }
+                assert "schedule 'tick" in health.text
+                assert "Overloaded: no room" in health.problems[0].text
+                assert "has 2 more lasting errors" in health.problems[3].text
+            metrics = {name: value for name, _, value in current(leader.statistics())}
+            assert metrics["quorate_lasting_errors"] == 5
+        await pause(15)
+        assert await leader.health()
+        assert leader.statistics()["lasting"] == {"errors": 0, "errors_total": 5}
 
 
-def test_a_placement_that_keeps_failing_is_shown(monkeypatch):
-    async def scenario():
-        async with VirtualCluster.local(3) as cluster:
-            leader = await cluster.leader()
-            other = next(host for host in cluster.hosts.values() if host is not leader)
-            other.agents.register(Clerk)
-            await other.agents.start(Clerk, "one")
-            leader.agents.register(Clerk)
-            await leader.agents.ready(10)
-            with monkeypatch.context() as patch:
-                patch.setattr(
-                    leader.runtime.agents.parts.placement.replacer._bindings, "bind", refuse
-                )
-                await cluster.kill(other.id)
-                await pause(30)
-                texts = [one.text for one in (await leader.health()).problems]
-                assert any(text.startswith("The placement of agents has been") for text in texts)
-            await pause(5)
-            assert leader.group.lasting.current() == []
-
-    run_scenario(scenario())
+async def test_a_placement_that_keeps_failing_is_shown(monkeypatch):
+    async with VirtualCluster.local(3) as cluster:
+        leader = await cluster.leader()
+        other = next(host for host in cluster.hosts.values() if host is not leader)
+        other.agents.register(Clerk)
+        await other.agents.start(Clerk, "one")
+        leader.agents.register(Clerk)
+        await leader.agents.ready(10)
+        with monkeypatch.context() as patch:
+            patch.setattr(leader.runtime.agents.parts.placement.replacer._bindings, "bind", refuse)
+            await cluster.kill(other.id)
+            await pause(30)
+            texts = [one.text for one in (await leader.health()).problems]
+            assert any(text.startswith("The placement of agents has been") for text in texts)
+        await pause(5)
+        assert leader.group.lasting.current() == []
 
 
 def test_a_retry_loop_reports_until_it_ends_and_others_do_not_hide_it():
@@ -208,19 +199,16 @@ async def counts_a_failure(host, break_):
         (counts_a_failure, "the recording of failed attempts"),
     ],
 )
-def test_a_loop_reports_its_lasting_error_until_it_succeeds(monkeypatch, act, what):
-    async def scenario():
-        async with VirtualCluster.local(1) as cluster:
-            host = cluster.hosts["a"]
-            with monkeypatch.context() as patch:
-                task = asyncio.create_task(
-                    act(host, lambda name: patch.setattr(host.group, name, refuse))
-                )
-                await pause(2 * LASTING_S)
-                assert what in [one["what"] for one in host.group.lasting.current()]
-            await pause(5)
-            assert host.group.lasting.current() == []
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
-
-    run_scenario(scenario())
+async def test_a_loop_reports_its_lasting_error_until_it_succeeds(monkeypatch, act, what):
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        with monkeypatch.context() as patch:
+            task = asyncio.create_task(
+                act(host, lambda name: patch.setattr(host.group, name, refuse))
+            )
+            await pause(2 * LASTING_S)
+            assert what in [one["what"] for one in host.group.lasting.current()]
+        await pause(5)
+        assert host.group.lasting.current() == []
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)

@@ -113,6 +113,9 @@ def told(scenario: Callable[[World], Awaitable[None]]) -> None:
     run_virtual(tell())
 
 
+pytestmark = pytest.mark.runner(run=told)
+
+
 def keys_of(report: dict[str, Any]) -> list[str]:
     return sorted(row["key"] for row in report["diverged"])
 
@@ -149,16 +152,13 @@ def test_the_report_names_what_was_changed_on_both_sides() -> None:
     told(scenario)
 
 
-def test_conflicts_among_this_side_are_no_news_of_the_heal() -> None:
-    async def scenario(world: World) -> None:
-        await world.cut()
-        one, two = world.change("k", HERE), world.change("k", FRIEND)
-        world.conflict("k", two, one)
-        await world.heal()
-        world.stores.caught = True
-        assert (await world.partition.wait_report(1))["diverged"] == []
-
-    told(scenario)
+async def test_conflicts_among_this_side_are_no_news_of_the_heal(world: World, /) -> None:
+    await world.cut()
+    one, two = world.change("k", HERE), world.change("k", FRIEND)
+    world.conflict("k", two, one)
+    await world.heal()
+    world.stores.caught = True
+    assert (await world.partition.wait_report(1))["diverged"] == []
 
 
 def test_what_came_through_in_a_blip_is_in_the_next_report() -> None:
@@ -196,60 +196,53 @@ def test_a_cut_that_is_noticed_late_misses_nothing() -> None:
     told(scenario)
 
 
-def test_what_the_other_side_said_it_has_did_not_diverge() -> None:
-    async def scenario(world: World) -> None:
-        await world.wait(10)
-        world.change("told", HERE)
-        world.stores.told = dict(world.stores.at)
-        world.change("not told", HERE)
-        await world.cut()
-        world.up = True
-        world.change("told", THERE)
-        world.change("not told", THERE)
-        await world.wait(1)
-        world.stores.caught = True
-        assert keys_of(await world.partition.wait_report(1)) == ["not told"]
-
-    told(scenario)
+async def test_what_the_other_side_said_it_has_did_not_diverge(world: World, /) -> None:
+    await world.wait(10)
+    world.change("told", HERE)
+    world.stores.told = dict(world.stores.at)
+    world.change("not told", HERE)
+    await world.cut()
+    world.up = True
+    world.change("told", THERE)
+    world.change("not told", THERE)
+    await world.wait(1)
+    world.stores.caught = True
+    assert keys_of(await world.partition.wait_report(1)) == ["not told"]
 
 
-def test_a_heal_that_breaks_off_is_said_and_the_next_report_has_it_all() -> None:
-    async def scenario(world: World) -> None:
-        await world.cut()
-        ours = world.change("k", HERE)
-        await world.heal()
-        world.conflict("k", world.change("k", THERE), ours)
-        await world.cut()
-        first = await world.partition.wait_report(1)
-        assert first["outcome"] == "interrupted"
-        assert "c" in first["why"]
-        await world.heal()
-        world.change("k", THERE)
-        world.stores.caught = True
-        assert keys_of(await world.partition.wait_report(2)) == ["k"]
+async def test_a_heal_that_breaks_off_is_said_and_the_next_report_has_it_all(
+    world: World, /
+) -> None:
+    await world.cut()
+    ours = world.change("k", HERE)
+    await world.heal()
+    world.conflict("k", world.change("k", THERE), ours)
+    await world.cut()
+    first = await world.partition.wait_report(1)
+    assert first["outcome"] == "interrupted"
+    assert "c" in first["why"]
+    await world.heal()
+    world.change("k", THERE)
+    world.stores.caught = True
+    assert keys_of(await world.partition.wait_report(2)) == ["k"]
 
-    told(scenario)
 
+async def test_events_are_followed_and_can_be_taken_up_again(world: World, /) -> None:
+    seen: list[str] = []
 
-def test_events_are_followed_and_can_be_taken_up_again() -> None:
-    async def scenario(world: World) -> None:
-        seen: list[str] = []
+    async def follow() -> None:
+        async for event in world.partition.events():
+            seen.append(event.kind)
 
-        async def follow() -> None:
-            async for event in world.partition.events():
-                seen.append(event.kind)
-
-        following = asyncio.get_running_loop().create_task(follow())
-        await world.cut()
-        await world.heal()
-        assert seen == ["partitioned", "healed"]
-        world.partition.stop()
-        await following
-        kept = [event.number async for event in world.partition.events(after=1)]
-        assert kept == [2]
-        assert world.partition.recent()[0].to_json()["peers"] == ["c"]
-
-    told(scenario)
+    following = asyncio.get_running_loop().create_task(follow())
+    await world.cut()
+    await world.heal()
+    assert seen == ["partitioned", "healed"]
+    world.partition.stop()
+    await following
+    kept = [event.number async for event in world.partition.events(after=1)]
+    assert kept == [2]
+    assert world.partition.recent()[0].to_json()["peers"] == ["c"]
 
 
 def test_reports_and_what_they_show_are_bounded() -> None:

@@ -93,23 +93,17 @@ async def ends(cluster, act, seconds, child="shop/db"):
     ],
     ids=["raises", "unavailable", "outside the window", "hangs", "permanent", "text", "other text"],
 )
-def test_a_failed_start_counts(act, options, starts, why):
-    async def scenario():
-        async with supervised(Supervisor({"db": Db}, **options), 1) as cluster:
-            assert why in await ends(cluster, act, 70)
-            assert len(SCRIPT.starts) == starts
-
-    run_scenario(scenario())
+async def test_a_failed_start_counts(act, options, starts, why):
+    async with supervised(Supervisor({"db": Db}, **options), 1) as cluster:
+        assert why in await ends(cluster, act, 70)
+        assert len(SCRIPT.starts) == starts
 
 
-def test_a_constructor_that_raises_counts():
-    async def scenario():
-        async with supervised(Supervisor({"db": Built}, restarts_max=3)) as cluster:
-            SCRIPT.refuses = True
-            assert "ValueError: no" in await ends(cluster, None, 10)
-            assert len(SCRIPT.starts) == 3
-
-    run_scenario(scenario())
+async def test_a_constructor_that_raises_counts():
+    async with supervised(Supervisor({"db": Built}, restarts_max=3)) as cluster:
+        SCRIPT.refuses = True
+        assert "ValueError: no" in await ends(cluster, None, 10)
+        assert len(SCRIPT.starts) == 3
 
 
 def test_retry_sets_the_backoff_and_a_lasting_failure_is_reported():
@@ -132,26 +126,20 @@ def test_retry_sets_the_backoff_and_a_lasting_failure_is_reported():
 
 
 @pytest.mark.parametrize("child", [Db, Supervisor({"inner": Db})], ids=["direct", "nested"])
-def test_an_open_breaker_does_not_count(child):
-    async def scenario():
-        async with supervised(Supervisor({"db": child}, restarts_max=1)) as cluster:
-            act = raising(quorate.BreakerOpen("open " * 99, retry_after=3), 4)
-            assert await ends(cluster, act, 20) == ""
-            assert [round(later - at) for at, later in pairwise(SCRIPT.starts)] == [3] * 4
-
-    run_scenario(scenario())
+async def test_an_open_breaker_does_not_count(child):
+    async with supervised(Supervisor({"db": child}, restarts_max=1)) as cluster:
+        act = raising(quorate.BreakerOpen("open " * 99, retry_after=3), 4)
+        assert await ends(cluster, act, 20) == ""
+        assert [round(later - at) for at, later in pairwise(SCRIPT.starts)] == [3] * 4
 
 
-def test_a_permanent_error_of_a_nested_start_is_permanent():
-    async def scenario():
-        async with supervised(Supervisor({"db": Supervisor({"inner": Db})})) as cluster:
-            assert "permanent" in await ends(cluster, raising(quorate.UsageError("x" * 400)), 20)
-            assert len(SCRIPT.starts) == 1
-
-    run_scenario(scenario())
+async def test_a_permanent_error_of_a_nested_start_is_permanent():
+    async with supervised(Supervisor({"db": Supervisor({"inner": Db})})) as cluster:
+        assert "permanent" in await ends(cluster, raising(quorate.UsageError("x" * 400)), 20)
+        assert len(SCRIPT.starts) == 1
 
 
-def test_a_start_whose_commit_is_refused_does_not_count(monkeypatch):
+async def test_a_start_whose_commit_is_refused_does_not_count(monkeypatch):
     commit = Activation._commit
 
     async def refused(self, turn):
@@ -159,13 +147,10 @@ def test_a_start_whose_commit_is_refused_does_not_count(monkeypatch):
             raise quorate.Overloaded("the log is full")
         await commit(self, turn)
 
-    async def scenario():
-        async with supervised(Supervisor({"db": Db}, restarts_max=1)) as cluster:
-            monkeypatch.setattr(Activation, "_commit", refused)
-            assert await ends(cluster, None, 20) == ""
-            assert [round(later - at) for at, later in pairwise(SCRIPT.starts)] == [2] * 4
-
-    run_scenario(scenario())
+    async with supervised(Supervisor({"db": Db}, restarts_max=1)) as cluster:
+        monkeypatch.setattr(Activation, "_commit", refused)
+        assert await ends(cluster, None, 20) == ""
+        assert [round(later - at) for at, later in pairwise(SCRIPT.starts)] == [2] * 4
 
 
 @pytest.mark.parametrize(
@@ -223,29 +208,26 @@ def test_an_orderly_stop_does_not_count(size):
 
 
 @pytest.mark.parametrize(("kills", "lives"), [(1, True), (9, False)])
-def test_a_child_that_kills_the_host_during_the_first_start(kills, lives):
-    async def scenario():
-        async with supervised(Supervisor({"db": Db}), 1) as cluster:
-            host, started = cluster.hosts["a"], asyncio.Queue()
+async def test_a_child_that_kills_the_host_during_the_first_start(kills, lives):
+    async with supervised(Supervisor({"db": Db}), 1) as cluster:
+        host, started = cluster.hosts["a"], asyncio.Queue()
 
-            async def act(_):
-                if len(SCRIPT.starts) <= kills:
-                    started.put_nowait(None)
-                    await pause(1000)
+        async def act(_):
+            if len(SCRIPT.starts) <= kills:
+                started.put_nowait(None)
+                await pause(1000)
 
-            SCRIPT.act = act
-            start = host.agents.start(Supervisor({"db": Db}, restarts_max=3), "new")
-            first = asyncio.gather(start, return_exceptions=True)
-            with suppress(TimeoutError):
-                while True:
-                    await asyncio.wait_for(started.get(), 15)
-                    await cluster.kill("a")
-                    await join(host := await cluster.restart("a"))
-            await first
-            assert (host.machine.agent("new/db") is not None) == lives
-            assert len(SCRIPT.starts) == (2 if lives else 3)
-
-    run_scenario(scenario())
+        SCRIPT.act = act
+        start = host.agents.start(Supervisor({"db": Db}, restarts_max=3), "new")
+        first = asyncio.gather(start, return_exceptions=True)
+        with suppress(TimeoutError):
+            while True:
+                await asyncio.wait_for(started.get(), 15)
+                await cluster.kill("a")
+                await join(host := await cluster.restart("a"))
+        await first
+        assert (host.machine.agent("new/db") is not None) == lives
+        assert len(SCRIPT.starts) == (2 if lives else 3)
 
 
 async def does_nothing(*_):
@@ -267,7 +249,7 @@ def test_injected_bug(bug, test, monkeypatch):
         test(1)
 
 
-def test_a_supervisor_whose_turns_cannot_commit_does_not_spin(monkeypatch):
+async def test_a_supervisor_whose_turns_cannot_commit_does_not_spin(monkeypatch):
     look, times = Keeper._look, []
 
     async def failing_look(self):
@@ -276,12 +258,9 @@ def test_a_supervisor_whose_turns_cannot_commit_does_not_spin(monkeypatch):
         if len(times) < 100:
             raise quorate.NoQuorum("its commit was refused")
 
-    async def scenario():
-        async with supervised(Supervisor({"db": Db}), 1) as cluster:
-            monkeypatch.setattr(Keeper, "_look", failing_look)
-            await cluster.hosts["a"].agents.stop("shop/db")
-            await pause(10)
-            assert times[99] - times[0] > 1
-            assert len(SCRIPT.starts) == 1
-
-    run_scenario(scenario())
+    async with supervised(Supervisor({"db": Db}), 1) as cluster:
+        monkeypatch.setattr(Keeper, "_look", failing_look)
+        await cluster.hosts["a"].agents.stop("shop/db")
+        await pause(10)
+        assert times[99] - times[0] > 1
+        assert len(SCRIPT.starts) == 1

@@ -66,46 +66,40 @@ async def listed(host):
 
 
 @pytest.mark.parametrize("size", [1, 3, 5])
-def test_jobs_leave_in_order_and_only_with_the_commit(size):
-    async def story():
-        async with shop_on(size) as (_, host, _):
-            shop, queue = host.agents.get("shop"), host.queue("q")
-            with pytest.raises(quorate.AgentError):
-                await shop.order(["rolled back"], fails=True)
-            with pytest.raises(quorate.NotFound):
-                await HANDLES["jobs"][0]
-            ids = await shop.order(list(range(40)), key="k")
-            assert (await queue.get(ids[0])).key == "k"
-            with pytest.raises(quorate.AgentError):
-                await shop.order_at_once("at once")
-            await queue.put("outside", key="k", **ONCE)
-            await pause(0.1)
-            taken = [job async for job in queue.take(wait=False)]
-            assert [job.value for job in taken if job.key] == [*range(40), "outside"]
-            assert [job.value for job in taken if not job.key] == ["at once"]
-            await next(job for job in taken if job.id == ids[0]).done("result")
-            assert await HANDLES["jobs"][0] == "result"
-
-    run_scenario(story())
+async def test_jobs_leave_in_order_and_only_with_the_commit(size):
+    async with shop_on(size) as (_, host, _):
+        shop, queue = host.agents.get("shop"), host.queue("q")
+        with pytest.raises(quorate.AgentError):
+            await shop.order(["rolled back"], fails=True)
+        with pytest.raises(quorate.NotFound):
+            await HANDLES["jobs"][0]
+        ids = await shop.order(list(range(40)), key="k")
+        assert (await queue.get(ids[0])).key == "k"
+        with pytest.raises(quorate.AgentError):
+            await shop.order_at_once("at once")
+        await queue.put("outside", key="k", **ONCE)
+        await pause(0.1)
+        taken = [job async for job in queue.take(wait=False)]
+        assert [job.value for job in taken if job.key] == [*range(40), "outside"]
+        assert [job.value for job in taken if not job.key] == ["at once"]
+        await next(job for job in taken if job.id == ids[0]).done("result")
+        assert await HANDLES["jobs"][0] == "result"
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_the_next_leader_enqueues_what_was_committed_and_nothing_that_was_fenced(size):
-    async def story():
-        async with shop_on(size) as (cluster, host, home):
-            home.runtime.agents.parts.job_outbox._send = lambda queue: pause(60)
-            await home.agents.get("shop").order(["committed"])
-            late = asyncio.ensure_future(home.agents.get("shop").order(["fenced"], takes_s=5))
-            await pause(0.1)
-            for link in cluster.world.network.of(home.id):
-                cluster.world.network.block(link, 0.1)
-            await pause(4.5)
-            cluster.world.network.heal()
-            with suppress(quorate.QuorateError):
-                await late
-            assert late.exception() and await listed(host) == ["committed"]
-
-    run_scenario(story())
+async def test_the_next_leader_enqueues_what_was_committed_and_nothing_that_was_fenced(size):
+    async with shop_on(size) as (cluster, host, home):
+        home.runtime.agents.parts.job_outbox._send = lambda queue: pause(60)
+        await home.agents.get("shop").order(["committed"])
+        late = asyncio.ensure_future(home.agents.get("shop").order(["fenced"], takes_s=5))
+        await pause(0.1)
+        for link in cluster.world.network.of(home.id):
+            cluster.world.network.block(link, 0.1)
+        await pause(4.5)
+        cluster.world.network.heal()
+        with suppress(quorate.QuorateError):
+            await late
+        assert late.exception() and await listed(host) == ["committed"]
 
 
 async def repeat_a_delivery():
@@ -132,34 +126,28 @@ def test_injected_bug_a_delivery_that_ignores_the_outbox(monkeypatch):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_jobs_wait_in_the_outbox_while_the_queue_is_full(size):
-    async def story():
-        async with shop_on(size) as (_, host, _):
-            shop, queue = host.agents.get("shop"), host.queue("q", jobs_max=3)
-            ordering = asyncio.ensure_future(shop.order(["a", "b", "c"], takes_s=1))
-            await pause(0.5)
-            await queue.put_many([1, 2, 3])
-            held = [await queue.get(id_) for id_ in await ordering]
-            results = asyncio.gather(*held, return_exceptions=True)
-            assert await listed(host) == [1, 2, 3]
-            with pytest.raises(quorate.QuorateError, match="is full"):
-                await shop.order(["refused"])
-            await held[1].cancel()
-            worker = asyncio.ensure_future(queue.work(str))
-            first, cancelled, last = await results
-            assert (first, type(cancelled), last) == ("a", quorate.NotFound, "c")
-            worker.cancel()
-            await asyncio.wait([worker])
-            assert not host.machine.kv_range(ns=job_commands.OUTBOX)
-
-    run_scenario(story())
+async def test_jobs_wait_in_the_outbox_while_the_queue_is_full(size):
+    async with shop_on(size) as (_, host, _):
+        shop, queue = host.agents.get("shop"), host.queue("q", jobs_max=3)
+        ordering = asyncio.ensure_future(shop.order(["a", "b", "c"], takes_s=1))
+        await pause(0.5)
+        await queue.put_many([1, 2, 3])
+        held = [await queue.get(id_) for id_ in await ordering]
+        results = asyncio.gather(*held, return_exceptions=True)
+        assert await listed(host) == [1, 2, 3]
+        with pytest.raises(quorate.QuorateError, match="is full"):
+            await shop.order(["refused"])
+        await held[1].cancel()
+        worker = asyncio.ensure_future(queue.work(str))
+        first, cancelled, last = await results
+        assert (first, type(cancelled), last) == ("a", quorate.NotFound, "c")
+        worker.cancel()
+        await asyncio.wait([worker])
+        assert not host.machine.kv_range(ns=job_commands.OUTBOX)
 
 
-def test_a_refused_put_leaves_the_turn_as_it_was():
-    async def story():
-        async with shop_on(3) as (_, host, _):
-            HANDLES["other"] = host.queue("q")
-            await host.agents.get("shop").misuse()
-            assert await listed(host) == ["kept"]
-
-    run_scenario(story())
+async def test_a_refused_put_leaves_the_turn_as_it_was():
+    async with shop_on(3) as (_, host, _):
+        HANDLES["other"] = host.queue("q")
+        await host.agents.get("shop").misuse()
+        assert await listed(host) == ["kept"]

@@ -108,17 +108,14 @@ async def test_a_stop_without_a_majority_is_bounded_and_a_kill_does_not_wait(clu
     assert now() - began < 4 + REPORT_S + a.settings.stop_timeout_s + 5
 
 
-def test_workers_go_on_when_leaving_fails():
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            worker = asyncio.ensure_future(host.queue("q").work(pause))
-            await pause(1)
-            with pytest.raises(quorate.QuorateError):
-                await host.leave(timeout=2)
-            await (await host.queue("q").put(1))
-            assert not worker.done()
-        with pytest.raises(quorate.Stopped):
-            await worker
-
-    run_scenario(scenario())
+async def test_workers_go_on_when_leaving_fails():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        worker = asyncio.ensure_future(host.queue("q").work(pause))
+        await pause(1)
+        with pytest.raises(quorate.QuorateError):
+            await host.leave(timeout=2)
+        await (await host.queue("q").put(1))
+        assert not worker.done()
+    with pytest.raises(quorate.Stopped):
+        await worker

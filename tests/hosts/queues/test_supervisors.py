@@ -8,7 +8,6 @@ import quorate
 from quorate import Child, Pool, Supervisor
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.queues.support import BROKEN, STARTS, Part
-from tests.scenarios import run_scenario
 
 
 @pytest.fixture(autouse=True)
@@ -27,94 +26,77 @@ async def started_by(act, seconds=1):
     ("strategy", "again"),
     [("one_for_one", "cache"), ("rest_for_one", "cache web"), ("one_for_all", "db cache web")],
 )
-def test_the_strategy_says_who_starts_anew_also_on_the_next_host(strategy, again):
-    async def scenario():
-        async with one_on_b(Part) as (cluster, _):
-            children = {"db": Part, "cache": Part, "web": Child(Part, args={"port": 80})}
-            plan = Supervisor(children, strategy=strategy)
-            start = cluster.hosts["b"].agents.start(plan, "shop", hints={"host": "b"})
-            assert await started_by(start) == list(children)
-            agents = cluster.hosts["a"].agents
-            assert await started_by(agents.stop("shop/cache")) == again.split()
-            await cluster.kill("b")
-            assert await started_by(agents.stop("shop/cache", retry=9), 6) == again.split()
-            assert (await agents.get("shop/web").about())[2] == {"port": 80}
-            await agents.stop("shop")
-            assert agents.count("shop") == 0
-
-    run_scenario(scenario())
+async def test_the_strategy_says_who_starts_anew_also_on_the_next_host(strategy, again):
+    async with one_on_b(Part) as (cluster, _):
+        children = {"db": Part, "cache": Part, "web": Child(Part, args={"port": 80})}
+        plan = Supervisor(children, strategy=strategy)
+        start = cluster.hosts["b"].agents.start(plan, "shop", hints={"host": "b"})
+        assert await started_by(start) == list(children)
+        agents = cluster.hosts["a"].agents
+        assert await started_by(agents.stop("shop/cache")) == again.split()
+        await cluster.kill("b")
+        assert await started_by(agents.stop("shop/cache", retry=9), 6) == again.split()
+        assert (await agents.get("shop/web").about())[2] == {"port": 80}
+        await agents.stop("shop")
+        assert agents.count("shop") == 0
 
 
-def test_past_its_budget_it_leaves_it_to_its_own_supervisor():
-    async def scenario():
-        async with one_on_b(Part) as (cluster, _):
-            agents = cluster.hosts["a"].agents
-            inner = Supervisor({"x": Part, "y": Pool(Part, size=1)}, restarts_max=1)
-            await agents.start(Supervisor({"in": inner, "z": Part}, restarts_max=1), "top")
-            life, host, _ = await agents.get("top/in/x").about()
-            BROKEN.add(life)  # it cannot start, and is marked as failed
-            move = agents.move("top/in/x", "a" if host != "a" else "b", "cold_start")
-            await asyncio.gather(move, return_exceptions=True)
-            call = asyncio.gather(agents.get("top/in/x").who(), return_exceptions=True)
-            assert await started_by(call, 5) == ["in/x"]
-            assert await started_by(agents.stop("top/in/x")) == ["in/x", "in/y/0"]
-            BROKEN.add("top/in/x")
-            await agents.stop("top/in/x")
-            assert "gave up after 1 restarts" in await agents.monitor("top")
-            assert agents.count("top") == 0
-
-    run_scenario(scenario())
+async def test_past_its_budget_it_leaves_it_to_its_own_supervisor():
+    async with one_on_b(Part) as (cluster, _):
+        agents = cluster.hosts["a"].agents
+        inner = Supervisor({"x": Part, "y": Pool(Part, size=1)}, restarts_max=1)
+        await agents.start(Supervisor({"in": inner, "z": Part}, restarts_max=1), "top")
+        life, host, _ = await agents.get("top/in/x").about()
+        BROKEN.add(life)  # it cannot start, and is marked as failed
+        move = agents.move("top/in/x", "a" if host != "a" else "b", "cold_start")
+        await asyncio.gather(move, return_exceptions=True)
+        call = asyncio.gather(agents.get("top/in/x").who(), return_exceptions=True)
+        assert await started_by(call, 5) == ["in/x"]
+        assert await started_by(agents.stop("top/in/x")) == ["in/x", "in/y/0"]
+        BROKEN.add("top/in/x")
+        await agents.stop("top/in/x")
+        assert "gave up after 1 restarts" in await agents.monitor("top")
+        assert agents.count("top") == 0
 
 
-def test_a_start_that_fails_leaves_nothing_and_loads_nothing():
-    async def scenario():
-        async with one_on_b(Part) as (cluster, _):
-            agents = cluster.hosts["a"].agents
-            with pytest.raises(quorate.StartFailed, match="no host of this cluster has registered"):
-                await agents.start(
-                    Supervisor({"a": Part, "b": "tests.hosts.agents.people:Shop"}), "s"
-                )
-            assert not await agents.list("s*")
-            with pytest.raises(quorate.UsageError, match="pass them to its agents"):
-                await agents.start(Pool(Part, size=2), "s", args={"x": 1})
-
-    run_scenario(scenario())
+async def test_a_start_that_fails_leaves_nothing_and_loads_nothing():
+    async with one_on_b(Part) as (cluster, _):
+        agents = cluster.hosts["a"].agents
+        with pytest.raises(quorate.StartFailed, match="no host of this cluster has registered"):
+            await agents.start(Supervisor({"a": Part, "b": "tests.hosts.agents.people:Shop"}), "s")
+        assert not await agents.list("s*")
+        with pytest.raises(quorate.UsageError, match="pass them to its agents"):
+            await agents.start(Pool(Part, size=2), "s", args={"x": 1})
 
 
-def test_a_pool_does_not_repeat_a_call_whose_error_looks_like_a_refusal():
-    async def scenario():
-        async with one_on_b(Part) as (cluster, _):
-            pool = await cluster.hosts["a"].agents.start(Pool(Part, size=3), "p")
-            names = await pool.all.who()
-            STARTS.clear()
-            for _ in names:
-                with pytest.raises(quorate.Overloaded, match="quota"):
-                    await pool.any.refuse()
-            assert sorted(STARTS) == names
-
-    run_scenario(scenario())
+async def test_a_pool_does_not_repeat_a_call_whose_error_looks_like_a_refusal():
+    async with one_on_b(Part) as (cluster, _):
+        pool = await cluster.hosts["a"].agents.start(Pool(Part, size=3), "p")
+        names = await pool.all.who()
+        STARTS.clear()
+        for _ in names:
+            with pytest.raises(quorate.Overloaded, match="quota"):
+                await pool.any.refuse()
+        assert sorted(STARTS) == names
 
 
-def test_a_pool_spreads_its_members_and_its_calls():
-    async def scenario():
-        async with one_on_b(Part) as (cluster, _):
-            a, _, c = (host.agents for host in cluster.hosts.values())
-            pool, names = a.get(Pool(Part, size=3), "p"), ["p/0", "p/1", "p/2"]
-            assert await pool.all.who() == names
-            assert {host for _, host, _ in await pool.all.about()} == set("abc")
-            slow = asyncio.ensure_future(pool.any.who(2))
-            await pause(0.1)
-            assert {await pool.any.who() for _ in range(6)} == set(names) - {await slow}
-            other = await c.start(Pool(Part, size=3), "p", on_conflict="use_existing")
-            homes = [await pool.at(key).who() for key in "abcdefghijkl"]
-            assert homes == [await other.at(key).who() for key in "abcdefghijkl"]
-            assert set(homes) == set(names)
-            assert len({await pool.any.options(request_id="r").who() for _ in range(3)}) == 1
-            await a.stop(homes[0])
-            assert await pool.at("a").who() in names
-            await cluster.kill("b")
-            await pause(5)
-            assert await pool.all.who() == names
-            assert [n async for n in pool.map(Part.double, range(30))] == list(range(0, 60, 2))
-
-    run_scenario(scenario())
+async def test_a_pool_spreads_its_members_and_its_calls():
+    async with one_on_b(Part) as (cluster, _):
+        a, _, c = (host.agents for host in cluster.hosts.values())
+        pool, names = a.get(Pool(Part, size=3), "p"), ["p/0", "p/1", "p/2"]
+        assert await pool.all.who() == names
+        assert {host for _, host, _ in await pool.all.about()} == set("abc")
+        slow = asyncio.ensure_future(pool.any.who(2))
+        await pause(0.1)
+        assert {await pool.any.who() for _ in range(6)} == set(names) - {await slow}
+        other = await c.start(Pool(Part, size=3), "p", on_conflict="use_existing")
+        homes = [await pool.at(key).who() for key in "abcdefghijkl"]
+        assert homes == [await other.at(key).who() for key in "abcdefghijkl"]
+        assert set(homes) == set(names)
+        assert len({await pool.any.options(request_id="r").who() for _ in range(3)}) == 1
+        await a.stop(homes[0])
+        assert await pool.at("a").who() in names
+        await cluster.kill("b")
+        await pause(5)
+        assert await pool.all.who() == names
+        assert [n async for n in pool.map(Part.double, range(30))] == list(range(0, 60, 2))

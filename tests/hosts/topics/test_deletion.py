@@ -11,7 +11,6 @@ from quorate.hosts.topics import deletion, members, rows, unsequenced
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
 from tests.hosts.topics.support import is_told
-from tests.scenarios import run_scenario
 
 
 def keys(host):
@@ -159,20 +158,17 @@ async def test_request_ids_outlive_the_topic(cluster, a, b, c):
             await topic.delete()
 
 
-def test_an_idle_member_of_a_deleted_group_shares_its_claims_with_a_new_member():
-    async def scenario():
-        async with VirtualCluster.local(1) as cluster:
-            host = cluster.hosts["a"]
-            old = host.topic("t").watch("*", group="g", after=0)
-            await host.topic("t").publish("n", 0, consistency="strong")
-            await anext(old)
-            await old.done()
-            await host.topic("t").delete()
-            await asyncio.sleep(70)  # tidy-ok: virtual time, until the indexes are dropped
-            assert not host._topics.has_groups
-            new = host.topic("t").watch("*", group="g", after=0)
-            for value in (1, 2, 3):
-                await host.topic("t").publish("n", value, consistency="strong")
-            assert [(await anext(watch)).value for watch in (new, old, new)] == [1, 2, 3]
-
-    run_scenario(scenario())
+async def test_an_idle_member_of_a_deleted_group_shares_its_claims_with_a_new_member():
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        old = host.topic("t").watch("*", group="g", after=0)
+        await host.topic("t").publish("n", 0, consistency="strong")
+        await anext(old)
+        await old.done()
+        await host.topic("t").delete()
+        await asyncio.sleep(70)  # tidy-ok: virtual time, until the indexes are dropped
+        assert not host._topics.has_groups
+        new = host.topic("t").watch("*", group="g", after=0)
+        for value in (1, 2, 3):
+            await host.topic("t").publish("n", value, consistency="strong")
+        assert [(await anext(watch)).value for watch in (new, old, new)] == [1, 2, 3]

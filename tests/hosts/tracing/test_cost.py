@@ -4,7 +4,6 @@ import sys
 
 import quorate
 from tests.hosts.agents.runs.hosts import one_on_b
-from tests.scenarios import run_scenario
 
 
 class Plain(quorate.Agent):
@@ -28,11 +27,8 @@ async def functions_of(call):
     return called
 
 
-def test_a_plain_ask_looks_twice_and_is_counted_also_after_a_traced_one():
-    async def scenario():
-        async with one_on_b(Plain) as (_, one):
-            with quorate.traced({"X-Correlation-ID": "order-7"}):
-                assert "handling" in await functions_of(one.nothing())
-            assert await functions_of(one.nothing()) == ["in_use", "in_use", "add"]
-
-    run_scenario(scenario())
+async def test_a_plain_ask_looks_twice_and_is_counted_also_after_a_traced_one():
+    async with one_on_b(Plain) as (_, one):
+        with quorate.traced({"X-Correlation-ID": "order-7"}):
+            assert "handling" in await functions_of(one.nothing())
+        assert await functions_of(one.nothing()) == ["in_use", "in_use", "add"]

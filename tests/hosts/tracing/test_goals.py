@@ -24,26 +24,23 @@ def scraped(host, method):
     }
 
 
-def test_every_kind_of_call_is_counted_once():
-    async def scenario():
-        async with one_on_b(Witness) as (cluster, one):
-            b = cluster.hosts["b"]
-            await b.agents.start(Witness, "two", hints={"host": "b"})
-            await one.hand_on("stumble", "told")
-            await one.look("shared")
-            one.tell.take(1)
-            for fails in (one.options(timeout=0.1).note("late"), one.unknown(), one.job(1)):
-                with pytest.raises(quorate.QuorateError):
-                    await fails
-            await pause(0.1)
-            wanted = {"stumble": (2, 1), "look": (1, 0), "note": (1, 1), "job": (1, 1)}
-            for method, counts in wanted.items():
-                found = scraped(b, method)
-                assert (found["seconds_count"], found["failed_total"]) == counts, method
-            assert scraped(b, "job")["seconds_sum"] >= 1
-            assert not scraped(b, "unknown") and not scraped(cluster.hosts["a"], "look")
-
-    run_scenario(scenario())
+async def test_every_kind_of_call_is_counted_once():
+    async with one_on_b(Witness) as (cluster, one):
+        b = cluster.hosts["b"]
+        await b.agents.start(Witness, "two", hints={"host": "b"})
+        await one.hand_on("stumble", "told")
+        await one.look("shared")
+        one.tell.take(1)
+        for fails in (one.options(timeout=0.1).note("late"), one.unknown(), one.job(1)):
+            with pytest.raises(quorate.QuorateError):
+                await fails
+        await pause(0.1)
+        wanted = {"stumble": (2, 1), "look": (1, 0), "note": (1, 1), "job": (1, 1)}
+        for method, counts in wanted.items():
+            found = scraped(b, method)
+            assert (found["seconds_count"], found["failed_total"]) == counts, method
+        assert scraped(b, "job")["seconds_sum"] >= 1
+        assert not scraped(b, "unknown") and not scraped(cluster.hosts["a"], "look")
 
 
 async def a_crowd():

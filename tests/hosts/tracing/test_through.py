@@ -204,25 +204,22 @@ def test_the_request_id_is_that_of_the_call_at_hand():
     assert len(set(ids["reminder"])) == len(ids["reminder"]) > 1
 
 
-def test_reminders_and_timers_keep_what_they_were_set_with(monkeypatch):
+async def test_reminders_and_timers_keep_what_they_were_set_with(monkeypatch):
     monkeypatch.setattr("quorate.hosts.agents.reminders.metadata.REST_S", 0)
 
-    async def scenario():
-        async with one_on_b(Witness) as (cluster, one):
-            a = cluster.hosts["a"]
-            at = a.group.clock.wall() + 1
-            with an_order():
-                await one.later("often", every=2)
-                await one.tick(every=2)
-                await one.later("replaced", at=at)
-                await one.later("fits", "does not fit", writes=119, after=1)
+    async with one_on_b(Witness) as (cluster, one):
+        a = cluster.hosts["a"]
+        at = a.group.clock.wall() + 1
+        with an_order():
+            await one.later("often", every=2)
+            await one.tick(every=2)
             await one.later("replaced", at=at)
-            await pause(7)
-            assert had("often") == had("timer") == [ORDER] + [("order-7", "", "acme")] * 2
-            assert had("replaced") == had("does not fit") == [NOTHING] and had("fits") == [ORDER]
-            assert len(a.machine.kv_range(ns=NAMESPACE)) == 1
-            await a.agents.stop("one")
-            await pause(6)
-            assert not a.machine.kv_range(ns=NAMESPACE)
-
-    run_scenario(scenario())
+            await one.later("fits", "does not fit", writes=119, after=1)
+        await one.later("replaced", at=at)
+        await pause(7)
+        assert had("often") == had("timer") == [ORDER] + [("order-7", "", "acme")] * 2
+        assert had("replaced") == had("does not fit") == [NOTHING] and had("fits") == [ORDER]
+        assert len(a.machine.kv_range(ns=NAMESPACE)) == 1
+        await a.agents.stop("one")
+        await pause(6)
+        assert not a.machine.kv_range(ns=NAMESPACE)

@@ -127,30 +127,26 @@ def test_data_for_a_closed_connection_is_dropped_quietly_on_uvloop() -> None:
         ({"a", "b", "c"}, set[tuple[str, str]]()),
     ],
 )
-def test_a_cut_is_of_the_links_between_the_two_sides(
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_cut_is_of_the_links_between_the_two_sides(
     minority: set[str], cut: set[tuple[str, str]]
 ) -> None:
-    async def scene() -> None:
-        links = RelayLinks(ADDRESSES)
-        await links.open()
-        await links.partition(minority)
-        assert {pair for pair, relay in links.relays.items() if relay.is_cut} == cut
-        assert set(links.affected) == cut
-        await links.heal()
-        assert not any(relay.is_cut for relay in links.relays.values())
-        assert not links.affected
-        assert links.dial("a") == {there: links.relays["a", there].address for there in "bc"}
-        await links.close()
-
-    asyncio.run(scene())
+    links = RelayLinks(ADDRESSES)
+    await links.open()
+    await links.partition(minority)
+    assert {pair for pair, relay in links.relays.items() if relay.is_cut} == cut
+    assert set(links.affected) == cut
+    await links.heal()
+    assert not any(relay.is_cut for relay in links.relays.values())
+    assert not links.affected
+    assert links.dial("a") == {there: links.relays["a", there].address for there in "bc"}
+    await links.close()
 
 
 @pytest.mark.parametrize(("kind", "condition"), [(Links, "stalled"), (RelayLinks, "slow")])
-def test_an_unsupported_condition_is_rejected(kind, condition) -> None:
-    async def scene() -> None:
-        links = kind(ADDRESSES)
-        with pytest.raises(UsageError, match=f"does not support the condition '{condition}'"):
-            await links.apply({("a", "b"): Condition(condition)})
-        assert not links.affected
-
-    asyncio.run(scene())
+@pytest.mark.runner(run=asyncio.run)
+async def test_an_unsupported_condition_is_rejected(kind, condition) -> None:
+    links = kind(ADDRESSES)
+    with pytest.raises(UsageError, match=f"does not support the condition '{condition}'"):
+        await links.apply({("a", "b"): Condition(condition)})
+    assert not links.affected

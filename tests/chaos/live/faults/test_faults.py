@@ -111,22 +111,20 @@ def test_it_says_what_it_cannot_do_and_is_drawn(name: str) -> None:
         assert bool(fault.draw(tuple(hosts)).text()) is (name != "none")
 
 
-def test_links_that_another_fault_cut_stay_its_own() -> None:
-    async def scenario() -> None:
-        cluster = FakeCluster()
-        scene = scene_of(cluster)
-        first, second = fault_of("isolate-leader")(), fault_of("slow")()
-        cut = await first.begin(scene)
-        slowed = await second.begin(scene)
-        assert not set(map(tuple, cut["pairs"])) & set(map(tuple, slowed["pairs"]))
-        await second.end(scene)
-        assert set(cluster.links.affected().values()) == {"black_hole"}
-        with pytest.raises(LabError, match="already have another fault"):
-            await fault_of("isolate-leader")().begin(scene)
-        await first.end(scene)
-        assert cluster.as_new
-
-    run_virtual(scenario())
+@pytest.mark.runner(run=run_virtual)
+async def test_links_that_another_fault_cut_stay_its_own() -> None:
+    cluster = FakeCluster()
+    scene = scene_of(cluster)
+    first, second = fault_of("isolate-leader")(), fault_of("slow")()
+    cut = await first.begin(scene)
+    slowed = await second.begin(scene)
+    assert not set(map(tuple, cut["pairs"])) & set(map(tuple, slowed["pairs"]))
+    await second.end(scene)
+    assert set(cluster.links.affected().values()) == {"black_hole"}
+    with pytest.raises(LabError, match="already have another fault"):
+        await fault_of("isolate-leader")().begin(scene)
+    await first.end(scene)
+    assert cluster.as_new
 
 
 def test_a_host_is_emptied_only_when_it_is_no_member() -> None:

@@ -84,6 +84,9 @@ def scenario_with_beat(scenario: Callable[[World], Awaitable[None]]) -> None:
     told(with_beat)
 
 
+pytestmark = pytest.mark.runner(run=scenario_with_beat)
+
+
 async def hang(agent: Any) -> None:
     """A turn that does not end, whatever anybody does about it, and then writes."""
     loop = asyncio.get_running_loop()
@@ -102,17 +105,14 @@ async def hang(agent: Any) -> None:
 # --- agents that fail to activate -----------------------------------------------------------------
 
 
-def test_one_that_breaks_is_brought_up_again_later_and_later() -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        Fragile.breaks = 3
-        world.a.bring_up("x")
-        await world.pass_time(10)
-        began = ups()[0][1]
-        assert [round(at - began, 1) for _, at, _ in ups()] == [0.0, 0.0, 0.2, 0.6]
-        assert "x" in world.a.here and world.a.problems == []
-
-    scenario_with_beat(scenario)
+async def test_one_that_breaks_is_brought_up_again_later_and_later(world: World, /) -> None:
+    await world.start(Fragile)
+    Fragile.breaks = 3
+    world.a.bring_up("x")
+    await world.pass_time(10)
+    began = ups()[0][1]
+    assert [round(at - began, 1) for _, at, _ in ups()] == [0.0, 0.0, 0.2, 0.6]
+    assert "x" in world.a.here and world.a.problems == []
 
 
 def test_one_that_breaks_too_often_is_given_up_until_it_is_tried_again() -> None:
@@ -145,30 +145,26 @@ def test_one_that_breaks_too_often_is_given_up_until_it_is_tried_again() -> None
         (UsageError("wrong"), 1, "failed"),
     ],
 )
-def test_the_error_decides_whether_it_counts(error: Exception, starts: int, status: str) -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        world_errors.extend([error] * 12)
+async def test_the_error_decides_whether_it_counts(
+    world: World, /, error: Exception, starts: int, status: str
+) -> None:
+    await world.start(Fragile)
+    world_errors.extend([error] * 12)
+    world.a.bring_up("x")
+    await world.pass_time(200)
+    record = world.a.group.machine.agent("x")
+    assert record is not None and (len(ups()), record.status) == (starts, status)
+
+
+async def test_messages_wait_while_it_is_started_anew(world: World, /) -> None:
+    await world.start(Fragile)
+    Fragile.breaks = 2
+    world.a.bring_up("x")
+    await world.pass_time(0.1)
+    with pytest.raises(Fenced, match="a leg came off"):
         world.a.bring_up("x")
-        await world.pass_time(200)
-        record = world.a.group.machine.agent("x")
-        assert record is not None and (len(ups()), record.status) == (starts, status)
-
-    scenario_with_beat(scenario)
-
-
-def test_messages_wait_while_it_is_started_anew() -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        Fragile.breaks = 2
-        world.a.bring_up("x")
-        await world.pass_time(0.1)
-        with pytest.raises(Fenced, match="a leg came off"):
-            world.a.bring_up("x")
-        await world.pass_time(5)
-        assert world.a.bring_up("x") is world.a.here["x"]
-
-    scenario_with_beat(scenario)
+    await world.pass_time(5)
+    assert world.a.bring_up("x") is world.a.here["x"]
 
 
 # --- agents that hang -----------------------------------------------------------------------------
@@ -192,68 +188,57 @@ def test_one_that_hangs_is_started_anew_and_its_former_self_writes_nothing() -> 
     scenario_with_beat(scenario)
 
 
-def test_a_mailbox_that_does_not_move_is_found() -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        former = world.a.bring_up("x")
-        await world.settle()
-        assert former._pump is not None
-        former._pump.cancel()  # a mistake of ours: nobody takes the messages
-        waiting = former.post(hang, label="work")
-        await world.pass_time(20)
-        assert world.a.here["x"] is not former and waiting.ended
-        assert "messages are waiting, but no turn starts" in world.a.problems[0]
-
-    scenario_with_beat(scenario)
+async def test_a_mailbox_that_does_not_move_is_found(world: World, /) -> None:
+    await world.start(Fragile)
+    former = world.a.bring_up("x")
+    await world.settle()
+    assert former._pump is not None
+    former._pump.cancel()  # a mistake of ours: nobody takes the messages
+    waiting = former.post(hang, label="work")
+    await world.pass_time(20)
+    assert world.a.here["x"] is not former and waiting.ended
+    assert "messages are waiting, but no turn starts" in world.a.problems[0]
 
 
-def test_a_paused_host_blames_nobody() -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        former = world.a.bring_up("x")
-        former.post(hang, label="hang")
-        await world.settle()
-        supervisor: HealthMonitor = world.a.parts.supervisor
-        for _ in range(100):  # every tick is late: this host gets no CPU time
-            supervisor.on_beat(world.a.now())
-            supervisor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]
-            await world.pass_time(0.1)
-        assert world.a.here["x"] is former and world.a.problems == []
-
-    told(scenario)
+@pytest.mark.runner(run=told)
+async def test_a_paused_host_blames_nobody(world: World, /) -> None:
+    await world.start(Fragile)
+    former = world.a.bring_up("x")
+    former.post(hang, label="hang")
+    await world.settle()
+    supervisor: HealthMonitor = world.a.parts.supervisor
+    for _ in range(100):  # every tick is late: this host gets no CPU time
+        supervisor.on_beat(world.a.now())
+        supervisor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]
+        await world.pass_time(0.1)
+    assert world.a.here["x"] is former and world.a.problems == []
 
 
 # --- agents that grow -----------------------------------------------------------------------------
 
 
-def test_one_that_uses_too_much_is_asked_to_clean_up() -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        world.a.bring_up("x")
-        await world.pass_time(5)
-        assert not [one for one in log if one[0] == "clean_up"]
-        world.a.used_bytes["x"] = 1024 * 1024
-        await world.pass_time(5)
-        assert len([one for one in log if one[0] == "clean_up"]) == 1
-        assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == ["high_memory"]
-        world.a.used_bytes["x"] = 1000
-        await world.pass_time(5)
-        assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == []
-
-    scenario_with_beat(scenario)
+async def test_one_that_uses_too_much_is_asked_to_clean_up(world: World, /) -> None:
+    await world.start(Fragile)
+    world.a.bring_up("x")
+    await world.pass_time(5)
+    assert not [one for one in log if one[0] == "clean_up"]
+    world.a.used_bytes["x"] = 1024 * 1024
+    await world.pass_time(5)
+    assert len([one for one in log if one[0] == "clean_up"]) == 1
+    assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == ["high_memory"]
+    world.a.used_bytes["x"] = 1000
+    await world.pass_time(5)
+    assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == []
 
 
-def test_what_an_object_keeps_in_memory_counts() -> None:
-    async def scenario(world: World) -> None:
-        await world.start(Fragile)
-        agent: Any = world.a.bring_up("x").agent
-        await world.settle()
-        agent.leak = [b"x" * 10_000 for _ in range(200)]
-        await world.pass_time(15)
-        assert [one for one in log if one[0] == "clean_up"]
-        assert world.a.parts.supervisor.of(world.a.here["x"])["used_bytes"] > 1_900_000
-
-    scenario_with_beat(scenario)
+async def test_what_an_object_keeps_in_memory_counts(world: World, /) -> None:
+    await world.start(Fragile)
+    agent: Any = world.a.bring_up("x").agent
+    await world.settle()
+    agent.leak = [b"x" * 10_000 for _ in range(200)]
+    await world.pass_time(15)
+    assert [one for one in log if one[0] == "clean_up"]
+    assert world.a.parts.supervisor.of(world.a.here["x"])["used_bytes"] > 1_900_000
 
 
 # --- injected bugs --------------------------------------------------------------------------------

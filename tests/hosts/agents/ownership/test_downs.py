@@ -11,6 +11,8 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.ownership.monitors import MISSED, NOT_FOUND, Exit
 from tests.hosts.agents.ownership.world import OwnershipWorld, begin, told
 
+pytestmark = pytest.mark.runner(run=told)
+
 heard: list[tuple[str, str, str]] = []
 """(host, who, why) of every run of a handler, committed or not."""
 failing: list[str] = []
@@ -71,36 +73,27 @@ def test_a_death_is_heard_once_with_its_reason_and_acknowledged() -> None:
     told(scenario)
 
 
-def test_who_is_dead_already_is_heard_of_at_once() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await world.start(Watcher, "w")
-        await monitor(world, "nobody")
-        await world.settle()
-        assert heard == [("a", "nobody", "not_found")]
-
-    told(scenario)
+async def test_who_is_dead_already_is_heard_of_at_once(world: OwnershipWorld, /) -> None:
+    await world.start(Watcher, "w")
+    await monitor(world, "nobody")
+    await world.settle()
+    assert heard == [("a", "nobody", "not_found")]
 
 
-def test_who_is_not_monitored_any_more_is_not_heard_of() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await family(world)
-        await monitor(world, "x0", on=False)
-        await world.b.bindings.stop("x0")
-        await world.pass_time(5)
-        assert heard == [] and rows(world) == 0
-
-    told(scenario)
+async def test_who_is_not_monitored_any_more_is_not_heard_of(world: OwnershipWorld, /) -> None:
+    await family(world)
+    await monitor(world, "x0", on=False)
+    await world.b.bindings.stop("x0")
+    await world.pass_time(5)
+    assert heard == [] and rows(world) == 0
 
 
-def test_news_wake_a_watcher_that_is_not_in_memory() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await family(world)
-        world.a.let_go("w")
-        await world.b.bindings.stop("x0")
-        await world.settle()
-        assert world.value("w", "x0") == 1
-
-    told(scenario)
+async def test_news_wake_a_watcher_that_is_not_in_memory(world: OwnershipWorld, /) -> None:
+    await family(world)
+    world.a.let_go("w")
+    await world.b.bindings.stop("x0")
+    await world.settle()
+    assert world.value("w", "x0") == 1
 
 
 def test_news_that_nobody_took_follow_the_watcher_to_its_next_host() -> None:
@@ -121,27 +114,26 @@ def test_news_that_nobody_took_follow_the_watcher_to_its_next_host() -> None:
     told(scenario)
 
 
-def test_two_hosts_that_both_run_the_handler_leave_one_trace() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await family(world)
-        world.mini.lead("b")
+async def test_two_hosts_that_both_run_the_handler_leave_one_trace(
+    world: OwnershipWorld, /
+) -> None:
+    await family(world)
+    world.mini.lead("b")
 
-        async def stand_still(name: str) -> None:
-            await world.pass_time(5)
+    async def stand_still(name: str) -> None:
+        await world.pass_time(5)
 
-        world.a.before_commit = stand_still
-        await world.b.bindings.stop("x0", reason="early")
-        await world.settle()
-        assert [host for host, *_ in heard] == ["a"]
-        world.mini.cut("a")
-        await world.take_over("w", "c")
-        await world.settle()
-        assert [host for host, *_ in heard] == ["a", "c"]
-        world.mini.hosts["a"].cut = False
-        await world.pass_time(10)
-        assert world.value("w", "x0", "c") == 1 and rows(world, "c") == 0
-
-    told(scenario)
+    world.a.before_commit = stand_still
+    await world.b.bindings.stop("x0", reason="early")
+    await world.settle()
+    assert [host for host, *_ in heard] == ["a"]
+    world.mini.cut("a")
+    await world.take_over("w", "c")
+    await world.settle()
+    assert [host for host, *_ in heard] == ["a", "c"]
+    world.mini.hosts["a"].cut = False
+    await world.pass_time(10)
+    assert world.value("w", "x0", "c") == 1 and rows(world, "c") == 0
 
 
 def test_a_handler_that_raises_hears_it_again() -> None:
@@ -159,7 +151,9 @@ def test_a_handler_that_raises_hears_it_again() -> None:
     told(scenario)
 
 
-def test_one_that_always_fails_becomes_a_dead_letter_and_holds_up_no_other() -> None:
+async def test_one_that_always_fails_becomes_a_dead_letter_and_holds_up_no_other(
+    world: OwnershipWorld, /
+) -> None:
     class Picky(Agent):
         kind = "picky"
         idle_after_s = None
@@ -169,136 +163,114 @@ def test_one_that_always_fails_becomes_a_dead_letter_and_holds_up_no_other() -> 
             if name == "x0":
                 raise ValueError("not him")
 
-    async def scenario(world: OwnershipWorld) -> None:
-        await world.start(Picky, "w")
-        for name in ("x0", "x1"):
-            await world.start(Watcher, name, "b")
-            await monitor(world, name)
-            await world.b.bindings.stop(name)
-        await world.pass_time(200)
-        assert [name for _, name, _ in heard].count("x1") == 1
-        (problem,) = world.a.problems
-        assert "not him" in problem and "failed 8 times" in problem
-        assert not world.a.group.machine.downs_for("w")
-
-    told(scenario)
+    await world.start(Picky, "w")
+    for name in ("x0", "x1"):
+        await world.start(Watcher, name, "b")
+        await monitor(world, name)
+        await world.b.bindings.stop(name)
+    await world.pass_time(200)
+    assert [name for _, name, _ in heard].count("x1") == 1
+    (problem,) = world.a.problems
+    assert "not him" in problem and "failed 8 times" in problem
+    assert not world.a.group.machine.downs_for("w")
 
 
-def test_who_has_no_handler_takes_the_news_without_a_word() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await world.start(Deaf, "w")
-        await world.start(Watcher, "x0", "b")
-        await monitor(world, "x0")
-        await world.b.bindings.stop("x0")
-        await world.settle()
-        assert rows(world) == 0
-
-    told(scenario)
+async def test_who_has_no_handler_takes_the_news_without_a_word(world: OwnershipWorld, /) -> None:
+    await world.start(Deaf, "w")
+    await world.start(Watcher, "x0", "b")
+    await monitor(world, "x0")
+    await world.b.bindings.stop("x0")
+    await world.settle()
+    assert rows(world) == 0
 
 
-def test_many_deaths_at_once() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await family(world, 60)
-        owners = ("agent:x0",)
-        for n in range(1, 60):
-            await world.b.bindings.own(f"x{n}", owners[0])
-        await world.b.bindings.stop("x0")  # and with it all the others
-        await world.pass_time(5)
-        assert [world.value("w", f"x{n}") for n in range(60)] == [1] * 60
-        assert rows(world) == 0 and len(heard) == 60
-
-    told(scenario)
+async def test_many_deaths_at_once(world: OwnershipWorld, /) -> None:
+    await family(world, 60)
+    owners = ("agent:x0",)
+    for n in range(1, 60):
+        await world.b.bindings.own(f"x{n}", owners[0])
+    await world.b.bindings.stop("x0")  # and with it all the others
+    await world.pass_time(5)
+    assert [world.value("w", f"x{n}") for n in range(60)] == [1] * 60
+    assert rows(world) == 0 and len(heard) == 60
 
 
-def test_a_snapshot_in_place_of_entries_loses_no_news() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await family(world)
-        downs = world.ownership().downs
-        downs.schedule.add = lambda *_: None  # type: ignore[method-assign]
-        await world.b.bindings.stop("x0")
-        await world.settle()
-        assert heard == []
-        del downs.schedule.add  # type: ignore[attr-defined]
-        world.ownership().on_snapshot_installed()
-        await world.settle()
-        assert len(heard) == 1
-
-    told(scenario)
+async def test_a_snapshot_in_place_of_entries_loses_no_news(world: OwnershipWorld, /) -> None:
+    await family(world)
+    downs = world.ownership().downs
+    downs.schedule.add = lambda *_: None  # type: ignore[method-assign]
+    await world.b.bindings.stop("x0")
+    await world.settle()
+    assert heard == []
+    del downs.schedule.add  # type: ignore[attr-defined]
+    world.ownership().on_snapshot_installed()
+    await world.settle()
+    assert len(heard) == 1
 
 
 # --- links ----------------------------------------------------------------------------------------
 
 
-def test_linked_agents_die_together_in_both_directions() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        for dies in ("l", "r"):
-            await world.start(Deaf, "l")
-            await world.start(Deaf, "r", "b")
-            await world.ownership().link(world.a.bring_up("l"), "r", on=True)
-            await world.c.bindings.stop(dies, reason="worn out")
-            await world.settle()
-            assert not world.lives("l") and not world.lives("r")
-
-    told(scenario)
-
-
-def test_an_undone_link_ties_nobody_and_nobody_links_to_the_dead() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+async def test_linked_agents_die_together_in_both_directions(world: OwnershipWorld, /) -> None:
+    for dies in ("l", "r"):
         await world.start(Deaf, "l")
         await world.start(Deaf, "r", "b")
-        left = world.a.bring_up("l")
-        await world.ownership().link(left, "r", on=True)
-        await world.ownership().link(left, "r", on=False)
-        await world.c.bindings.stop("r")
+        await world.ownership().link(world.a.bring_up("l"), "r", on=True)
+        await world.c.bindings.stop(dies, reason="worn out")
         await world.settle()
-        assert world.lives("l")
-        with pytest.raises(AgentNotFound):
-            await world.ownership().link(left, "r", on=True)
-        for bad in ("l", "", 7, "~a/1"):
-            with pytest.raises(UsageError):
-                await world.ownership().link(left, bad, on=True)
-        world.a.tenancy.believes = False
-        with pytest.raises(Fenced):
-            await world.ownership().link(left, "w", on=True)
+        assert not world.lives("l") and not world.lives("r")
 
-    told(scenario)
+
+async def test_an_undone_link_ties_nobody_and_nobody_links_to_the_dead(
+    world: OwnershipWorld, /
+) -> None:
+    await world.start(Deaf, "l")
+    await world.start(Deaf, "r", "b")
+    left = world.a.bring_up("l")
+    await world.ownership().link(left, "r", on=True)
+    await world.ownership().link(left, "r", on=False)
+    await world.c.bindings.stop("r")
+    await world.settle()
+    assert world.lives("l")
+    with pytest.raises(AgentNotFound):
+        await world.ownership().link(left, "r", on=True)
+    for bad in ("l", "", 7, "~a/1"):
+        with pytest.raises(UsageError):
+            await world.ownership().link(left, bad, on=True)
+    world.a.tenancy.believes = False
+    with pytest.raises(Fenced):
+        await world.ownership().link(left, "w", on=True)
 
 
 # --- programs -------------------------------------------------------------------------------------
 
 
-def test_a_program_sees_exactly_one_exit() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        record = await world.start(Deaf, "x", "b")
-        for at in "abc":
-            monitor = world.ownership(at).watch_exit("x")
-            waiting = begin(monitor.wait())
-            exits = begin(_all(monitor))
+async def test_a_program_sees_exactly_one_exit(world: OwnershipWorld, /) -> None:
+    record = await world.start(Deaf, "x", "b")
+    for at in "abc":
+        monitor = world.ownership(at).watch_exit("x")
+        waiting = begin(monitor.wait())
+        exits = begin(_all(monitor))
+        await world.settle()
+        assert not waiting.done()
+        if at == "c":
+            await world.a.bindings.stop("x", reason="worn out")
+            assert await waiting == Exit("x", record.life, "worn out")
+            assert await exits == [Exit("x", record.life, "worn out")]
+            assert await monitor == await monitor == "worn out"
+        else:
+            waiting.cancel()  # a watcher that gives up does not affect the others
+            exits.cancel()
             await world.settle()
-            assert not waiting.done()
-            if at == "c":
-                await world.a.bindings.stop("x", reason="worn out")
-                assert await waiting == Exit("x", record.life, "worn out")
-                assert await exits == [Exit("x", record.life, "worn out")]
-                assert await monitor == await monitor == "worn out"
-            else:
-                waiting.cancel()  # a watcher that gives up does not affect the others
-                exits.cancel()
-                await world.settle()
-                assert not monitor.done
-
-    told(scenario)
+            assert not monitor.done
 
 
 async def _all(monitor: Any) -> list[Exit]:
     return [exit_ async for exit_ in monitor]
 
 
-def test_nobody_of_that_name() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        assert await world.ownership().watch_exit("nobody").wait() == Exit("nobody", 0, NOT_FOUND)
-
-    told(scenario)
+async def test_nobody_of_that_name(world: OwnershipWorld, /) -> None:
+    assert await world.ownership().watch_exit("nobody").wait() == Exit("nobody", 0, NOT_FOUND)
 
 
 def test_one_that_this_host_has_not_heard_of_yet_is_asked_for() -> None:
@@ -329,33 +301,27 @@ def test_the_next_life_of_the_name_is_another_one() -> None:
     told(scenario)
 
 
-def test_entries_that_were_skipped_and_a_host_that_stops() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await world.start(Deaf, "x")
-        await world.start(Deaf, "y")
-        monitors = world.ownership("b").monitors
-        gone, stays = monitors.watch("x"), monitors.watch("y")
-        tell, monitors.on_applied = monitors.on_applied, lambda _: None  # type: ignore[method-assign]
-        await world.a.bindings.stop("x")
-        await world.settle()
-        monitors.on_applied = tell  # type: ignore[method-assign]
-        monitors.on_snapshot_installed()
-        assert await gone == MISSED and not stays.done
-        monitors.stop()
-        with pytest.raises(Stopped):
-            await stays
-        with pytest.raises(Stopped):
-            await monitors.watch("y")
-
-    told(scenario)
+async def test_entries_that_were_skipped_and_a_host_that_stops(world: OwnershipWorld, /) -> None:
+    await world.start(Deaf, "x")
+    await world.start(Deaf, "y")
+    monitors = world.ownership("b").monitors
+    gone, stays = monitors.watch("x"), monitors.watch("y")
+    tell, monitors.on_applied = monitors.on_applied, lambda _: None  # type: ignore[method-assign]
+    await world.a.bindings.stop("x")
+    await world.settle()
+    monitors.on_applied = tell  # type: ignore[method-assign]
+    monitors.on_snapshot_installed()
+    assert await gone == MISSED and not stays.done
+    monitors.stop()
+    with pytest.raises(Stopped):
+        await stays
+    with pytest.raises(Stopped):
+        await monitors.watch("y")
 
 
-def test_monitors_that_nobody_holds_are_forgotten() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
-        await world.start(Deaf, "x")
-        for _ in range(100):
-            world.ownership().watch_exit("x")
-        kept = world.ownership().watch_exit("x")
-        assert len(world.ownership().monitors) == 1 and not kept.done
-
-    told(scenario)
+async def test_monitors_that_nobody_holds_are_forgotten(world: OwnershipWorld, /) -> None:
+    await world.start(Deaf, "x")
+    for _ in range(100):
+        world.ownership().watch_exit("x")
+    kept = world.ownership().watch_exit("x")
+    assert len(world.ownership().monitors) == 1 and not kept.done

@@ -10,6 +10,8 @@ from quorate.hosts.agents.placement.requirements import demand
 from tests.hosts.agents.placement.scenes import names
 from tests.hosts.agents.placement.world import World, told
 
+pytestmark = pytest.mark.runner(run=told)
+
 BIG = {"memory_mb": 2}
 
 
@@ -18,96 +20,77 @@ def reserved(world: World, at: str = "a") -> dict[str, float]:
     return {shown["id"]: shown["reserved"].get("memory_mb", 0) for shown in world.sites[at].shown()}
 
 
-def test_every_host_counts_what_every_other_one_placed() -> None:
-    async def scenario(world: World) -> None:
-        await world.join()
-        await world.begin(names(30), at="b", resources=BIG)
-        for site in world.sites:
-            assert reserved(world, site) == reserved(world) and sum(reserved(world).values()) == 60
-        placed = {shown["id"]: shown["agents"] for shown in world.sites["c"].shown()}
-        assert placed == world.numbers()
-
-    told(scenario)
+async def test_every_host_counts_what_every_other_one_placed(world: World, /) -> None:
+    await world.join()
+    await world.begin(names(30), at="b", resources=BIG)
+    for site in world.sites:
+        assert reserved(world, site) == reserved(world) and sum(reserved(world).values()) == 60
+    placed = {shown["id"]: shown["agents"] for shown in world.sites["c"].shown()}
+    assert placed == world.numbers()
 
 
-def test_moves_and_deaths_are_followed() -> None:
-    async def scenario(world: World) -> None:
-        await world.join()
-        await world.begin(names(30), resources=BIG)
-        await world.end("c")
-        await world.pass_time(1)
-        assert {host for host, amount in reserved(world).items() if amount} == {"a", "b"}
-        assert sum(reserved(world).values()) == 60
-        for name in names(30):
-            await world.leader.bindings.stop(name, timeout=5)
-        await world.settle()
-        assert sum(reserved(world).values()) == 0
-        statistics = world.leader.placement.statistics()["ledger"]
-        assert statistics["tracked"] == statistics["pending"] == 0
-
-    told(scenario)
+async def test_moves_and_deaths_are_followed(world: World, /) -> None:
+    await world.join()
+    await world.begin(names(30), resources=BIG)
+    await world.end("c")
+    await world.pass_time(1)
+    assert {host for host, amount in reserved(world).items() if amount} == {"a", "b"}
+    assert sum(reserved(world).values()) == 60
+    for name in names(30):
+        await world.leader.bindings.stop(name, timeout=5)
+    await world.settle()
+    assert sum(reserved(world).values()) == 0
+    statistics = world.leader.placement.statistics()["ledger"]
+    assert statistics["tracked"] == statistics["pending"] == 0
 
 
-def test_quotas_hold_in_a_burst_from_one_host() -> None:
-    async def scenario(world: World) -> None:
-        await world.join(capacity={"memory_mb": 20})
-        await world.begin(names(30), resources=BIG)
-        assert reserved(world) == {"a": 20, "b": 20, "c": 20}
-        with pytest.raises(ClusterAtCapacity, match="it needs 2 memory_mb"):
-            await world.begin(["more"], resources=BIG)
-
-    told(scenario)
+async def test_quotas_hold_in_a_burst_from_one_host(world: World, /) -> None:
+    await world.join(capacity={"memory_mb": 20})
+    await world.begin(names(30), resources=BIG)
+    assert reserved(world) == {"a": 20, "b": 20, "c": 20}
+    with pytest.raises(ClusterAtCapacity, match="it needs 2 memory_mb"):
+        await world.begin(["more"], resources=BIG)
 
 
-def test_a_choice_that_came_to_nothing_counts_for_a_while_and_no_longer() -> None:
-    async def scenario(world: World) -> None:
-        await world.join(capacity={"slots": 1})
-        site = world.sites["a"]
-        candidates, wanted = site.placement.candidates, demand("shop")
-        for name in names(3):
-            candidates.choose(name, wanted)
-        assert candidates.find("late", wanted) is None
-        await world.pass_time(PENDING_S + 6)
-        assert candidates.find("late", wanted) is not None
-
-    told(scenario)
-
-
-def test_a_choice_is_not_counted_twice_when_it_is_applied() -> None:
-    async def scenario(world: World) -> None:
-        await world.join(capacity={"slots": 20})
-        await world.begin(names(60))
-        assert world.numbers() == {"a": 20, "b": 20, "c": 20}
-
-    told(scenario)
+async def test_a_choice_that_came_to_nothing_counts_for_a_while_and_no_longer(
+    world: World, /
+) -> None:
+    await world.join(capacity={"slots": 1})
+    site = world.sites["a"]
+    candidates, wanted = site.placement.candidates, demand("shop")
+    for name in names(3):
+        candidates.choose(name, wanted)
+    assert candidates.find("late", wanted) is None
+    await world.pass_time(PENDING_S + 6)
+    assert candidates.find("late", wanted) is not None
 
 
-def test_a_host_that_starts_late_reads_what_is_placed_already() -> None:
-    async def scenario(world: World) -> None:
-        await world.join()
-        await world.begin(names(2 * READ_PAGE_AGENTS + 7), resources=BIG)
-        late = world.sites["b"].placement
-        late.occupancy.start()
-        assert not late.occupancy.complete
-        await world.pass_time(0.5)
-        assert late.occupancy.complete
-        assert reserved(world, "b") == reserved(world, "a")
-
-    told(scenario)
+async def test_a_choice_is_not_counted_twice_when_it_is_applied(world: World, /) -> None:
+    await world.join(capacity={"slots": 20})
+    await world.begin(names(60))
+    assert world.numbers() == {"a": 20, "b": 20, "c": 20}
 
 
-def test_what_changes_while_it_reads_is_counted_once() -> None:
-    async def scenario(world: World) -> None:
-        await world.join()
-        await world.begin(names(2 * READ_PAGE_AGENTS), resources=BIG)
-        late = world.sites["b"].placement
-        late.occupancy.start()
-        await world.begin(names(40, "zebra"), resources=BIG)
-        await world.begin(names(40, "aardvark"), resources=BIG)
-        await world.leader.bindings.stop("agent:1", timeout=5)
-        await world.leader.bindings.stop("agent:999", timeout=5)
-        await world.pass_time(0.5)
-        assert sum(reserved(world, "b").values()) == 2 * (2 * READ_PAGE_AGENTS + 78)
-        assert reserved(world, "b") == reserved(world, "a")
+async def test_a_host_that_starts_late_reads_what_is_placed_already(world: World, /) -> None:
+    await world.join()
+    await world.begin(names(2 * READ_PAGE_AGENTS + 7), resources=BIG)
+    late = world.sites["b"].placement
+    late.occupancy.start()
+    assert not late.occupancy.complete
+    await world.pass_time(0.5)
+    assert late.occupancy.complete
+    assert reserved(world, "b") == reserved(world, "a")
 
-    told(scenario)
+
+async def test_what_changes_while_it_reads_is_counted_once(world: World, /) -> None:
+    await world.join()
+    await world.begin(names(2 * READ_PAGE_AGENTS), resources=BIG)
+    late = world.sites["b"].placement
+    late.occupancy.start()
+    await world.begin(names(40, "zebra"), resources=BIG)
+    await world.begin(names(40, "aardvark"), resources=BIG)
+    await world.leader.bindings.stop("agent:1", timeout=5)
+    await world.leader.bindings.stop("agent:999", timeout=5)
+    await world.pass_time(0.5)
+    assert sum(reserved(world, "b").values()) == 2 * (2 * READ_PAGE_AGENTS + 78)
+    assert reserved(world, "b") == reserved(world, "a")

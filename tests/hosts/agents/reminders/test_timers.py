@@ -11,6 +11,8 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.reminders.timers import TIMERS_PER_AGENT_MAX, Timers
 from tests.hosts.agents.reminders.world import World, told
 
+pytestmark = pytest.mark.runner(run=told)
+
 
 class Clock(Agent):
     kind = "clock"
@@ -42,118 +44,97 @@ async def clock_of(world: World) -> Clock:
     return agent
 
 
-def test_once_and_every() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        began = world.a.now()
-        clock.timer(clock.tick, after=3)
-        every = clock.timer(clock.tick, every=10)
-        await world.pass_time(31)
-        assert [round(at - began) for at in clock.ticks] == [3, 10, 20, 30]
-        assert world.value("x", "ticks") == 4
-        every.cancel()
-        every.cancel()
-        await world.pass_time(31)
-        assert len(clock.ticks) == 4
-        assert not world.a.parts.timers.has(world.a.here["x"])
-
-    told(scenario)
+async def test_once_and_every(world: World, /) -> None:
+    clock = await clock_of(world)
+    began = world.a.now()
+    clock.timer(clock.tick, after=3)
+    every = clock.timer(clock.tick, every=10)
+    await world.pass_time(31)
+    assert [round(at - began) for at in clock.ticks] == [3, 10, 20, 30]
+    assert world.value("x", "ticks") == 4
+    every.cancel()
+    every.cancel()
+    await world.pass_time(31)
+    assert len(clock.ticks) == 4
+    assert not world.a.parts.timers.has(world.a.here["x"])
 
 
-def test_what_came_due_while_the_machine_slept_is_done_when_it_wakes() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        clock.timer(clock.tick, after=60)
-        clock.timer(clock.tick, after=90)
-        await world.pass_time(10)
-        world.a.host.clock.slept_s = 70
-        world.a.parts.timers.on_woke()
-        await world.settle()
-        assert len(clock.ticks) == 1
-        await world.pass_time(9)
-        assert len(clock.ticks) == 1
-        await world.pass_time(2)
-        assert len(clock.ticks) == 2
-
-    told(scenario)
+async def test_what_came_due_while_the_machine_slept_is_done_when_it_wakes(world: World, /) -> None:
+    clock = await clock_of(world)
+    clock.timer(clock.tick, after=60)
+    clock.timer(clock.tick, after=90)
+    await world.pass_time(10)
+    world.a.host.clock.slept_s = 70
+    world.a.parts.timers.on_woke()
+    await world.settle()
+    assert len(clock.ticks) == 1
+    await world.pass_time(9)
+    assert len(clock.ticks) == 1
+    await world.pass_time(2)
+    assert len(clock.ticks) == 2
 
 
-def test_each_is_a_turn_that_is_rolled_back_when_it_raises() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        clock.broken = True
+async def test_each_is_a_turn_that_is_rolled_back_when_it_raises(world: World, /) -> None:
+    clock = await clock_of(world)
+    clock.broken = True
+    clock.timer(clock.tick, every=1)
+    await world.pass_time(2.5)
+    assert len(clock.ticks) == 2 and world.value("x", "ticks") is None
+    assert "a timer raised ValueError: a tick went wrong" in world.a.problems[0]
+    clock.broken = False
+    await world.pass_time(1)
+    assert world.value("x", "ticks") == 1
+
+
+async def test_one_that_takes_longer_than_its_period_does_not_pile_up(world: World, /) -> None:
+    clock = await clock_of(world)
+    began = world.a.now()
+    clock.slow_s = 2.5
+    clock.timer(clock.tick, every=1)
+    await world.pass_time(10.5)
+    assert [round(at - began, 1) for at in clock.ticks] == [1.0, 4.0, 7.0, 10.0]
+    assert len(world.a.here["x"].queue) == 0
+
+
+async def test_it_ends_with_the_activation(world: World, /) -> None:
+    clock = await clock_of(world)
+    clock.timer(clock.tick, every=1)
+    activation = world.a.here["x"]
+    assert world.a.parts.timers.has(activation)
+    world.a.let_go("x")
+    await world.pass_time(10)
+    assert clock.ticks == [] and not world.a.parts.timers.has(activation)
+    with pytest.raises(Fenced):
         clock.timer(clock.tick, every=1)
-        await world.pass_time(2.5)
-        assert len(clock.ticks) == 2 and world.value("x", "ticks") is None
-        assert "a timer raised ValueError: a tick went wrong" in world.a.problems[0]
-        clock.broken = False
-        await world.pass_time(1)
-        assert world.value("x", "ticks") == 1
-
-    told(scenario)
 
 
-def test_one_that_takes_longer_than_its_period_does_not_pile_up() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        began = world.a.now()
-        clock.slow_s = 2.5
-        clock.timer(clock.tick, every=1)
-        await world.pass_time(10.5)
-        assert [round(at - began, 1) for at in clock.ticks] == [1.0, 4.0, 7.0, 10.0]
-        assert len(world.a.here["x"].queue) == 0
-
-    told(scenario)
-
-
-def test_it_ends_with_the_activation() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        clock.timer(clock.tick, every=1)
-        activation = world.a.here["x"]
-        assert world.a.parts.timers.has(activation)
-        world.a.let_go("x")
-        await world.pass_time(10)
-        assert clock.ticks == [] and not world.a.parts.timers.has(activation)
-        with pytest.raises(Fenced):
-            clock.timer(clock.tick, every=1)
-
-    told(scenario)
-
-
-def test_no_turn_begins_while_the_host_may_not_act() -> None:
+async def test_no_turn_begins_while_the_host_may_not_act(world: World, /) -> None:
     """A timer of an old epoch does nothing: not when it is due, not when it is set."""
 
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
+    clock = await clock_of(world)
+    clock.timer(clock.tick, every=1)
+    world.a.tenancy.believes = False
+    await world.pass_time(10)
+    assert clock.ticks == []
+    with pytest.raises(Fenced):
         clock.timer(clock.tick, every=1)
-        world.a.tenancy.believes = False
-        await world.pass_time(10)
-        assert clock.ticks == []
-        with pytest.raises(Fenced):
-            clock.timer(clock.tick, every=1)
-        world.a.tenancy.believes = True
-        world.a.here["x"].nudge()
-        await world.pass_time(1.5)
-        assert len(clock.ticks) == 2  # the delayed one, and then on schedule
-
-    told(scenario)
+    world.a.tenancy.believes = True
+    world.a.here["x"].nudge()
+    await world.pass_time(1.5)
+    assert len(clock.ticks) == 2  # the delayed one, and then on schedule
 
 
-def test_a_timer_that_fires_on_an_old_host_is_fenced() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        clock.timer(clock.tick, every=5)
-        world.mini.cut("a")
-        world.mini.lead("b")
-        await world.take_over("x", "b")
-        await world.pass_time(5)
-        world.mini.hosts["a"].cut = False  # the old host commits what its timer wrote
-        await world.pass_time(5)
-        assert len(clock.ticks) >= 1 and world.value("x", "ticks", "b") is None
-        assert world.a.here == {}
-
-    told(scenario)
+async def test_a_timer_that_fires_on_an_old_host_is_fenced(world: World, /) -> None:
+    clock = await clock_of(world)
+    clock.timer(clock.tick, every=5)
+    world.mini.cut("a")
+    world.mini.lead("b")
+    await world.take_over("x", "b")
+    await world.pass_time(5)
+    world.mini.hosts["a"].cut = False  # the old host commits what its timer wrote
+    await world.pass_time(5)
+    assert len(clock.ticks) >= 1 and world.value("x", "ticks", "b") is None
+    assert world.a.here == {}
 
 
 class RunsAtOnce(Timers):
@@ -179,19 +160,16 @@ def test_a_timer_beside_the_mailbox_is_found() -> None:
         told(scenario)
 
 
-def test_bad_input() -> None:
-    async def scenario(world: World) -> None:
-        clock = await clock_of(world)
-        bad: Any
-        for bad in ({}, {"after": -1}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):
-            with pytest.raises(UsageError):
-                clock.timer(clock.tick, **bad)
-        bad = 7
-        with pytest.raises(UsageError, match="function without arguments"):
-            clock.timer(bad, after=1)
-        for _ in range(TIMERS_PER_AGENT_MAX):
-            clock.timer(clock.tick, after=1000)
-        with pytest.raises(LimitExceeded):
-            clock.timer(clock.tick, after=1000)
-
-    told(scenario)
+async def test_bad_input(world: World, /) -> None:
+    clock = await clock_of(world)
+    bad: Any
+    for bad in ({}, {"after": -1}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):
+        with pytest.raises(UsageError):
+            clock.timer(clock.tick, **bad)
+    bad = 7
+    with pytest.raises(UsageError, match="function without arguments"):
+        clock.timer(bad, after=1)
+    for _ in range(TIMERS_PER_AGENT_MAX):
+        clock.timer(clock.tick, after=1000)
+    with pytest.raises(LimitExceeded):
+        clock.timer(clock.tick, after=1000)

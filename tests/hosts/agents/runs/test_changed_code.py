@@ -11,6 +11,8 @@ from tests.hosts.agents.runs import scripted
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import CODE, EFFECTS, Scripted, do, play, step, take_back
 
+pytestmark = pytest.mark.runner(run=play)
+
 
 @dataclass
 class Receipt:
@@ -90,36 +92,30 @@ def test_a_suspended_run_takes_messages_and_resumes_by_itself(hosts, new, caplog
 
 
 @pytest.mark.parametrize("new", BREAKING, ids=lambda new: new.__name__)
-def test_a_suspended_run_is_undone_from_its_journal(new):
-    async def scenario(stage):
-        await stage.start(old)
-        await stage.replay(new)
-        await stage.run.cancel()
-        with pytest.raises(quorate.Cancelled, match="its own clean-up did not run"):
-            await stage.run
-        assert (EFFECTS, await stage.agent.reserved()) == (["charge", "undo charge"], 0)
-
-    play(scenario)
+async def test_a_suspended_run_is_undone_from_its_journal(stage, /, new):
+    await stage.start(old)
+    await stage.replay(new)
+    await stage.run.cancel()
+    with pytest.raises(quorate.Cancelled, match="its own clean-up did not run"):
+        await stage.run
+    assert (EFFECTS, await stage.agent.reserved()) == (["charge", "undo charge"], 0)
 
 
-def test_an_undo_that_only_the_old_body_has_is_reported_and_done_later():
+async def test_an_undo_that_only_the_old_body_has_is_reported_and_done_later(stage, /):
     async def closure(_):
         await step("charge", undo=lambda what: take_back(what))
         await quorate.receive("never")
 
-    async def scenario(stage):
-        await stage.start(closure)
-        await stage.replay(with_new_first_step)
-        await stage.run.cancel()
-        with pytest.raises(quorate.Cancelled, match=r"'charge' could not be undone.*a lambda"):
-            await stage.run
-        CODE["body"] = closure
-        await stage.run.cancel()
-        with pytest.raises(quorate.Cancelled):
-            await stage.run
-        assert (EFFECTS, stage.run.not_undone()) == (["charge", "undo charge"], [])
-
-    play(scenario)
+    await stage.start(closure)
+    await stage.replay(with_new_first_step)
+    await stage.run.cancel()
+    with pytest.raises(quorate.Cancelled, match=r"'charge' could not be undone.*a lambda"):
+        await stage.run
+    CODE["body"] = closure
+    await stage.run.cancel()
+    with pytest.raises(quorate.Cancelled):
+        await stage.run
+    assert (EFFECTS, stage.run.not_undone()) == (["charge", "undo charge"], [])
 
 
 def test_an_undo_is_found_through_the_object_that_it_is_bound_to(monkeypatch):
@@ -144,22 +140,19 @@ def test_an_undo_is_found_through_the_object_that_it_is_bound_to(monkeypatch):
 
 
 @pytest.mark.parametrize("way_out", ["version", "step"])
-def test_retry_gets_a_suspended_run_going(way_out, monkeypatch):
-    async def scenario(stage):
-        await stage.start(old)
-        await stage.replay(with_new_first_step)
-        if way_out == "version":
-            monkeypatch.setattr(Scripted, "version", 2)
-        await stage.run.retry("charge" if way_out == "step" else "")
-        await stage.run.send("approved", "yes")
-        assert await stage.run == "yes"
-        assert ["charge", "check", *["charge"] * (way_out == "step")] == EFFECTS
-
-    play(scenario)
+async def test_retry_gets_a_suspended_run_going(stage, /, way_out, monkeypatch):
+    await stage.start(old)
+    await stage.replay(with_new_first_step)
+    if way_out == "version":
+        monkeypatch.setattr(Scripted, "version", 2)
+    await stage.run.retry("charge" if way_out == "step" else "")
+    await stage.run.send("approved", "yes")
+    assert await stage.run == "yes"
+    assert ["charge", "check", *["charge"] * (way_out == "step")] == EFFECTS
 
 
 @pytest.mark.parametrize("order", ["b c", "a c", "c b a"])
-def test_finished_steps_may_be_removed_or_reordered(order):
+async def test_finished_steps_may_be_removed_or_reordered(stage, /, order):
     def body_of(names):
         async def body(_):
             for name in names:
@@ -170,20 +163,17 @@ def test_finished_steps_may_be_removed_or_reordered(order):
 
         return body
 
-    async def scenario(stage):
-        await stage.start(body_of("abc"))
-        await stage.run.send("n", 1)
-        await pause(1)
-        await stage.replay(body_of(order.split()), wait_s=0)
-        await stage.run.send("n", 2)
-        assert list(await asyncio.wait_for(stage.run, 2)) == [1, 2]
-        assert EFFECTS == ["a", "b", "c", "new"]
-
-    play(scenario)
+    await stage.start(body_of("abc"))
+    await stage.run.send("n", 1)
+    await pause(1)
+    await stage.replay(body_of(order.split()), wait_s=0)
+    await stage.run.send("n", 2)
+    assert list(await asyncio.wait_for(stage.run, 2)) == [1, 2]
+    assert EFFECTS == ["a", "b", "c", "new"]
 
 
 @pytest.mark.parametrize("has_passed", [False, True])
-def test_patched_tells_runs_that_passed_the_change_from_the_others(has_passed):
+async def test_patched_tells_runs_that_passed_the_change_from_the_others(stage, /, has_passed):
     async def before(_):
         await quorate.receive("go")
         await step("charge")
@@ -197,20 +187,17 @@ def test_patched_tells_runs_that_passed_the_change_from_the_others(has_passed):
         await quorate.receive("end")
         return quorate.patched("check first")
 
-    async def scenario(stage):
-        await stage.start(before)
-        for body in (None, after) if has_passed else (after, None):
-            await (stage.run.send("go") if body is None else stage.replay(body))
-            await pause(2)
-        await stage.replay()
-        await stage.run.send("end")
-        assert await stage.run is not has_passed
-        assert ["check", "charge"][has_passed:] == EFFECTS
-
-    play(scenario)
+    await stage.start(before)
+    for body in (None, after) if has_passed else (after, None):
+        await (stage.run.send("go") if body is None else stage.replay(body))
+        await pause(2)
+    await stage.replay()
+    await stage.run.send("end")
+    assert await stage.run is not has_passed
+    assert ["check", "charge"][has_passed:] == EFFECTS
 
 
-def test_a_run_waits_for_another_that_is_suspended():
+async def test_a_run_waits_for_another_that_is_suspended(stage, /):
     async def parent(agent, *child):
         if child:
             return await CODE["child"](agent)
@@ -219,21 +206,20 @@ def test_a_run_waits_for_another_that_is_suspended():
     async def call_child(agent):
         return await agent.agents.get(Scripted, "one").options(request_id="child").body("child")
 
-    async def scenario(stage):
-        CODE["child"] = old
-        await stage.start(parent)
-        CODE["child"] = with_new_first_step
-        await stage.replay()
-        (child,) = await stage.host.runs.list(status="suspended")
-        CODE["child"] = old
-        await child.send("approved", "yes")
-        assert await stage.run == "yes"
-
-    play(scenario)
+    CODE["child"] = old
+    await stage.start(parent)
+    CODE["child"] = with_new_first_step
+    await stage.replay()
+    (child,) = await stage.host.runs.list(status="suspended")
+    CODE["child"] = old
+    await child.send("approved", "yes")
+    assert await stage.run == "yes"
 
 
 @pytest.mark.parametrize("is_first_step", [False, True])
-def test_patched_is_false_for_a_run_whose_next_step_was_under_way(is_first_step, monkeypatch):
+async def test_patched_is_false_for_a_run_whose_next_step_was_under_way(
+    stage, /, is_first_step, monkeypatch
+):
     async def before(_):
         if not is_first_step:
             await step("first")
@@ -244,21 +230,18 @@ def test_patched_is_false_for_a_run_whose_next_step_was_under_way(is_first_step,
             await step("first")
         await step("new charge" if quorate.patched("new") else "charge", 5)
 
-    async def scenario(stage):
-        await stage.start(before)
-        monkeypatch.setattr(body_module, "fingerprint", lambda _: 7)
-        await stage.replay(after)
-        await stage.run
-        await stage.agent.body()
-        assert [one for one in EFFECTS if one != "first"] == ["charge", "new charge"]
-
-    play(scenario)
+    await stage.start(before)
+    monkeypatch.setattr(body_module, "fingerprint", lambda _: 7)
+    await stage.replay(after)
+    await stage.run
+    await stage.agent.body()
+    assert [one for one in EFFECTS if one != "first"] == ["charge", "new charge"]
 
 
 @pytest.mark.parametrize("same_code", [False, True])
 @pytest.mark.parametrize("branches", [[20], [20, 1]])
-def test_a_sleep_keeps_its_deadline_when_branches_are_removed_or_swapped(
-    branches, same_code, monkeypatch
+async def test_a_sleep_keeps_its_deadline_when_branches_are_removed_or_swapped(
+    stage, /, branches, same_code, monkeypatch
 ):
     def body_of(durations):
         async def later(seconds):
@@ -267,13 +250,10 @@ def test_a_sleep_keeps_its_deadline_when_branches_are_removed_or_swapped(
 
         return lambda _: asyncio.gather(*map(later, durations))
 
-    async def scenario(stage):
-        await stage.start(body_of([1, 20]))
-        if not same_code:
-            monkeypatch.setattr(body_module, "fingerprint", lambda _: 7)
-        await stage.replay(body_of(branches), wait_s=16)
-        assert (stage.run.status, EFFECTS) == ("running", ["after 1"])
-        await asyncio.wait_for(stage.run, 3)
-        assert EFFECTS == ["after 1", "after 20"]
-
-    play(scenario)
+    await stage.start(body_of([1, 20]))
+    if not same_code:
+        monkeypatch.setattr(body_module, "fingerprint", lambda _: 7)
+    await stage.replay(body_of(branches), wait_s=16)
+    assert (stage.run.status, EFFECTS) == ("running", ["after 1"])
+    await asyncio.wait_for(stage.run, 3)
+    assert EFFECTS == ["after 1", "after 20"]

@@ -71,17 +71,14 @@ def test_the_failed_undo_of_a_child_shows_in_its_parent_until_cancel_repeats_it(
 
 @pytest.mark.parametrize("form", [awaited, started])
 @pytest.mark.parametrize("on_cancel", ["stop", "finish"])
-def test_a_child_call_refuses_on_cancel(form, on_cancel):
+async def test_a_child_call_refuses_on_cancel(form, on_cancel):
     async def body(agent, worker):
         return await form(agent, worker.options(on_cancel=on_cancel), "x")
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            with pytest.raises(quorate.UsageError, match="on_cancel="):
-                await run
-            assert len(await host.runs.list()) == 1
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        with pytest.raises(quorate.UsageError, match="on_cancel="):
+            await run
+        assert len(await host.runs.list()) == 1
 
 
 async def error_has_unknown_outcome(how="fail", *, in_step=False):
@@ -166,7 +163,7 @@ def test_a_call_of_another_method_suspends_the_run(form, seconds, inserts):
 
 
 @pytest.mark.parametrize("is_patched", [False, True])
-def test_a_call_that_started_no_child_does_not_suspend_the_run(is_patched):
+async def test_a_call_that_started_no_child_does_not_suspend_the_run(is_patched):
     async def old(agent, worker):
         with suppress(TimeoutError):
             await asyncio.wait_for(agent.agents.get(Worker, "absent").speak(), 0)
@@ -179,17 +176,14 @@ def test_a_call_that_started_no_child_does_not_suspend_the_run(is_patched):
     async def new(agent, worker):
         return await old(agent, worker)
 
-    async def scenario():
-        async with family(old) as (_, host, run):
-            await pause(3)
-            HERE["body"] = new if is_patched else old
-            await replay(host)
-            assert await run == "x"
-
-    run_scenario(scenario())
+    async with family(old) as (_, host, run):
+        await pause(3)
+        HERE["body"] = new if is_patched else old
+        await replay(host)
+        assert await run == "x"
 
 
-def test_a_call_that_is_cancelled_at_once_does_not_suspend_the_run():
+async def test_a_call_that_is_cancelled_at_once_does_not_suspend_the_run():
     async def body(agent, worker):
         async def speak():
             try:
@@ -202,16 +196,13 @@ def test_a_call_that_is_cancelled_at_once_does_not_suspend_the_run():
         task.cancel()
         return await task
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await replay(host)
-            assert await run == "clean"
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await replay(host)
+        assert await run == "clean"
 
 
 @pytest.mark.parametrize("seconds", [0, 100])
-def test_run_check_lists_another_method_and_other_arguments(seconds):
+async def test_run_check_lists_another_method_and_other_arguments(seconds):
     def body_of(call):
         async def body(agent, worker):
             await call(worker)
@@ -225,14 +216,11 @@ def test_run_check_lists_another_method_and_other_arguments(seconds):
         assert not report.not_checked
         return len(report.suspended), len(report.warnings)
 
-    async def scenario():
-        async with family(body_of(lambda worker: worker.work("x", seconds))) as (_, host, _):
-            await pause(3)
-            assert await check(host, lambda worker: worker.work("x", seconds)) == (0, 0)
-            assert await check(host, lambda worker: worker.speak()) == (1, 0)
-            assert await check(host, lambda worker: worker.work("y", seconds)) == (0, 1)
-
-    run_scenario(scenario())
+    async with family(body_of(lambda worker: worker.work("x", seconds))) as (_, host, _):
+        await pause(3)
+        assert await check(host, lambda worker: worker.work("x", seconds)) == (0, 0)
+        assert await check(host, lambda worker: worker.speak()) == (1, 0)
+        assert await check(host, lambda worker: worker.work("y", seconds)) == (0, 1)
 
 
 # --- injected bugs --------------------------------------------------------------------------------
@@ -252,7 +240,7 @@ def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
         run_scenario(scenario())
 
 
-def test_a_step_may_start_an_independent_run_with_on_cancel():
+async def test_a_step_may_start_an_independent_run_with_on_cancel():
     async def body(agent, worker):
         async def start():
             call = worker.options(on_cancel="finish").work("x")
@@ -260,8 +248,5 @@ def test_a_step_may_start_an_independent_run_with_on_cancel():
 
         return await quorate.step("start", start)
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            assert await run == "independent"
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        assert await run == "independent"

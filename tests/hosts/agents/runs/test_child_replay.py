@@ -85,19 +85,16 @@ def test_other_arguments_only_give_a_warning(call):
 
 
 @pytest.mark.parametrize("call", [child, job])
-def test_a_call_that_moves_into_another_task_suspends_the_run(call):
+async def test_a_call_that_moves_into_another_task_suspends_the_run(call):
     async def moved(agent, worker):
         await asyncio.gather(call(agent, "worker", "charge"), call(agent, "worker", "fee"))
 
-    async def scenario():
-        async with family(body_of(call, "charge")) as (_, host, run):
-            await pause(2)
-            HERE["body"] = moved
-            await replay(host, 1)
-            await pause(2)
-            assert (run.status, await effects(host)) == ("suspended", ["charge"])
-
-    run_scenario(scenario())
+    async with family(body_of(call, "charge")) as (_, host, run):
+        await pause(2)
+        HERE["body"] = moved
+        await replay(host, 1)
+        await pause(2)
+        assert (run.status, await effects(host)) == ("suspended", ["charge"])
 
 
 def test_an_unfinished_child_that_moves_into_another_task_is_not_started_again():
@@ -118,16 +115,13 @@ def test_an_unfinished_child_that_moves_into_another_task_is_not_started_again()
     run_scenario(scenario())
 
 
-def test_a_run_that_ends_with_its_replay_keeps_the_warning():
-    async def scenario():
-        async with family(body_of(child, "charge")) as (_, host, run):
-            await pause(2)
-            HERE["body"] = lambda agent, _: child(agent, "worker", "other")
-            await replay(host, 1)
-            await run
-            assert "other arguments" in str((await run.timeline())["warning"])
-
-    run_scenario(scenario())
+async def test_a_run_that_ends_with_its_replay_keeps_the_warning():
+    async with family(body_of(child, "charge")) as (_, host, run):
+        await pause(2)
+        HERE["body"] = lambda agent, _: child(agent, "worker", "other")
+        await replay(host, 1)
+        await run
+        assert "other arguments" in str((await run.timeline())["warning"])
 
 
 @pytest.mark.parametrize("by_name", [False, True])

@@ -121,7 +121,7 @@ def test_each_retry_of_the_parent_retries_a_failed_child_once(form):
 
 
 @pytest.mark.parametrize("form", [awaited, started, with_id, step_with_id])
-def test_a_retried_child_gets_its_new_arguments_and_its_stopped_agent_starts(form):
+async def test_a_retried_child_gets_its_new_arguments_and_its_stopped_agent_starts(form):
     labels = ["old", "new"]
 
     async def pick():
@@ -130,19 +130,16 @@ def test_a_retried_child_gets_its_new_arguments_and_its_stopped_agent_starts(for
     async def body(agent, worker):
         return await form(agent, worker, await quorate.step("pick", pick, undo=undo))
 
-    async def scenario():
-        FAILING["old"] = 1
-        async with family(body) as (_, host, run):
-            assert await ended(run) == "failed"
-            await host.agents.stop("worker")
-            await run.retry()
-            assert await run == "new"
-            assert "old" not in EVENTS
-
-    run_scenario(scenario())
+    FAILING["old"] = 1
+    async with family(body) as (_, host, run):
+        assert await ended(run) == "failed"
+        await host.agents.stop("worker")
+        await run.retry()
+        assert await run == "new"
+        assert "old" not in EVENTS
 
 
-def test_after_a_retry_only_a_finished_child_with_the_same_arguments_stays_done():
+async def test_after_a_retry_only_a_finished_child_with_the_same_arguments_stays_done():
     labels = ["old", "new"]
 
     async def pick():
@@ -154,73 +151,61 @@ def test_after_a_retry_only_a_finished_child_with_the_same_arguments_stays_done(
         await quorate.step("last", note, "last")
         return results
 
-    async def scenario():
-        FAILING["last"] = 1
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            await run.retry()
-            assert await run == ["new", "same"]
-            assert [EVENTS.count(label) for label in ("old", "new", "same")] == [1, 1, 1]
-
-    run_scenario(scenario())
+    FAILING["last"] = 1
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        await run.retry()
+        assert await run == ["new", "same"]
+        assert [EVENTS.count(label) for label in ("old", "new", "same")] == [1, 1, 1]
 
 
 @pytest.mark.parametrize("form", [awaited, started])
-def test_a_retry_from_an_earlier_step_repeats_a_finished_child(form):
+async def test_a_retry_from_an_earlier_step_repeats_a_finished_child(form):
     async def body(agent, worker):
         await quorate.step("first", note, "first")
         await form(agent, worker, "x")
         await quorate.step("last", note, "last")
 
-    async def scenario():
-        FAILING["last"] = 1
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            await run.retry("first")
-            await run
-            assert EVENTS == ["first", "begin x", "x"] * 2 + ["last"]
-
-    run_scenario(scenario())
+    FAILING["last"] = 1
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        await run.retry("first")
+        await run
+        assert EVENTS == ["first", "begin x", "x"] * 2 + ["last"]
 
 
-def test_a_started_child_keeps_its_delay_and_survives_only_if_detached():
+async def test_a_started_child_keeps_its_delay_and_survives_only_if_detached():
     async def body(agent, worker):
         await HERE["runs"].start(worker.work("late"), delay=10)
         await HERE["runs"].start(worker.options(detached=True).work("free", 5))
         await quorate.step("last", note, "last")
 
-    async def scenario():
-        FAILING["last"] = 1
-        async with family(body) as (_, host, run):
-            assert await ended(run) == "failed"
-            await pause(15)
-            assert EVENTS == ["begin free", "free"]
-            await run.retry()
-            await run
-            await pause(8)
-            assert "begin late" not in EVENTS
-            await pause(5)
-            assert [child.status for child in children_of(host)] == ["done", "done"]
-
-    run_scenario(scenario())
+    FAILING["last"] = 1
+    async with family(body) as (_, host, run):
+        assert await ended(run) == "failed"
+        await pause(15)
+        assert EVENTS == ["begin free", "free"]
+        await run.retry()
+        await run
+        await pause(8)
+        assert "begin late" not in EVENTS
+        await pause(5)
+        assert [child.status for child in children_of(host)] == ["done", "done"]
 
 
-def test_an_operators_retry_of_a_child_is_not_the_parents():
-    async def scenario():
-        FAILING["x"] = 2
-        async with family(lambda *both: awaited(*both, "x")) as (_, host, run):
-            assert await ended(run) == "failed"
-            [child] = children_of(host)
-            await child.retry()
-            assert await ended(child) == "failed"
-            assert run.status == "failed"
-            await run.retry()
-            assert await run == "x"
-
-    run_scenario(scenario())
+async def test_an_operators_retry_of_a_child_is_not_the_parents():
+    FAILING["x"] = 2
+    async with family(lambda *both: awaited(*both, "x")) as (_, host, run):
+        assert await ended(run) == "failed"
+        [child] = children_of(host)
+        await child.retry()
+        assert await ended(child) == "failed"
+        assert run.status == "failed"
+        await run.retry()
+        assert await run == "x"
 
 
-def test_the_attempts_of_a_step_and_of_an_undo_retry_their_children():
+async def test_the_attempts_of_a_step_and_of_an_undo_retry_their_children():
     async def body(agent, worker):
         async def call(label):
             return await in_step(worker).work(label)
@@ -228,16 +213,13 @@ def test_the_attempts_of_a_step_and_of_an_undo_retry_their_children():
         await quorate.step("call", call, "x", retry=3, undo=lambda _: call("back"), undo_retry=1)
         raise ValueError("declined")
 
-    async def scenario():
-        FAILING.update(x=2, back=1)
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            assert run.not_undone() == ["call"]
-            await run.cancel()
-            await ended(run)
-            assert EVENTS == ["begin x", "x", "begin back", "back"]
-
-    run_scenario(scenario())
+    FAILING.update(x=2, back=1)
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        assert run.not_undone() == ["call"]
+        await run.cancel()
+        await ended(run)
+        assert EVENTS == ["begin x", "x", "begin back", "back"]
 
 
 async def unloads(form):
@@ -253,88 +235,73 @@ def test_a_parent_is_unloaded_while_it_waits(form):
     run_scenario(unloads(form))
 
 
-def test_children_nest_and_the_cancellation_reaches_the_last():
-    async def scenario():
-        async with family(lambda _, worker: worker.nest(20)) as (_, _, run):
-            await pause(10)
-            await run.cancel()
-            assert await ended(run) == "cancelled"
-            assert EVENTS == ["begin leaf", "undo begin leaf"]
-            await run.retry()
-            assert await run == "leaf"
-
-    run_scenario(scenario())
+async def test_children_nest_and_the_cancellation_reaches_the_last():
+    async with family(lambda _, worker: worker.nest(20)) as (_, _, run):
+        await pause(10)
+        await run.cancel()
+        assert await ended(run) == "cancelled"
+        assert EVENTS == ["begin leaf", "undo begin leaf"]
+        await run.retry()
+        assert await run == "leaf"
 
 
-def test_concurrent_children_get_their_own_results():
+async def test_concurrent_children_get_their_own_results():
     async def body(agent, worker):
         first = await asyncio.gather(*(worker.work(f"g{n}", 5 - n) for n in range(5)))
         calls = {worker.work(f"c{n}", 5 * (8 - n)) for n in range(8)}
         return first + [await one for one in asyncio.as_completed(calls)]
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await pause(20)
-            await replay(host, 4)
-            wanted = [f"g{n}" for n in range(5)] + [f"c{7 - n}" for n in range(8)]
-            assert await run == wanted
-            assert len(EVENTS) == 26
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await pause(20)
+        await replay(host, 4)
+        wanted = [f"g{n}" for n in range(5)] + [f"c{7 - n}" for n in range(8)]
+        assert await run == wanted
+        assert len(EVENTS) == 26
 
 
-def test_the_ids_of_children_count_towards_the_size_of_a_page(monkeypatch):
+async def test_the_ids_of_children_count_towards_the_size_of_a_page(monkeypatch):
     async def body(agent, worker):
         await asyncio.gather(*(worker.options(request_id=f"{n:0150}").work("x") for n in range(20)))
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await run
-            await host.runs.start(host.agents.get(Worker, "worker").work("y"), request_id="q")
-            assert len(await host.runs.list("[pq]")) == 2
-            monkeypatch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 3000)
-            assert len(await host.runs.list("[pq]")) == 1
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await run
+        await host.runs.start(host.agents.get(Worker, "worker").work("y"), request_id="q")
+        assert len(await host.runs.list("[pq]")) == 2
+        monkeypatch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 3000)
+        assert len(await host.runs.list("[pq]")) == 1
 
 
-def test_a_timeout_cancels_an_awaited_child_but_the_calls_own_timeout_does_not():
+async def test_a_timeout_cancels_an_awaited_child_but_the_calls_own_timeout_does_not():
     async def body(agent, worker):
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(worker.work("slow", 20), 5)
         with pytest.raises(quorate.RunStarted):
             await worker.options(timeout=80).work("patient", 90)
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await run
-            await pause(15)
-            assert sorted(EVENTS) == ["begin patient", "begin slow", "patient", "undo begin slow"]
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await run
+        await pause(15)
+        assert sorted(EVENTS) == ["begin patient", "begin slow", "patient", "undo begin slow"]
 
 
-def test_a_child_in_a_finally_block_runs_for_a_cancellation_and_again_after_a_retry():
+async def test_a_child_in_a_finally_block_runs_for_a_cancellation_and_again_after_a_retry():
     async def body(agent, worker):
         try:
             await quorate.sleep(10)
         finally:
             await worker.work("clean")
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await pause(5)
-            await run.cancel()
-            assert await ended(run) == "cancelled"
-            assert EVENTS.count("clean") == 1
-            await run.retry()
-            await run
-            assert EVENTS.count("clean") == 2
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await pause(5)
+        await run.cancel()
+        assert await ended(run) == "cancelled"
+        assert EVENTS.count("clean") == 1
+        await run.retry()
+        await run
+        assert EVENTS.count("clean") == 2
 
 
-def test_children_stay_attached_across_continue_as_new():
+async def test_children_stay_attached_across_continue_as_new():
     async def body(agent, worker, generation=0):
         await worker.work(f"now {generation}")
         await HERE["runs"].start(worker.work(f"long {generation}", 15))
@@ -343,68 +310,56 @@ def test_children_stay_attached_across_continue_as_new():
         await quorate.sleep(5)
         await quorate.step("last", note, "last")
 
-    async def scenario():
-        FAILING["last"] = 1
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            assert {"now 0", "now 1", "undo begin long 0", "undo begin long 1"} <= set(EVENTS)
-            await run.retry()
-            await pause(20)
-            assert {"long 0", "long 1"} <= set(EVENTS)
-
-    run_scenario(scenario())
+    FAILING["last"] = 1
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        assert {"now 0", "now 1", "undo begin long 0", "undo begin long 1"} <= set(EVENTS)
+        await run.retry()
+        await pause(20)
+        assert {"long 0", "long 1"} <= set(EVENTS)
 
 
-def test_a_deleted_child_is_reported_and_a_reused_id_gets_new_children():
+async def test_a_deleted_child_is_reported_and_a_reused_id_gets_new_children():
     async def body(agent, worker):
         child = await HERE["runs"].start(worker.work("x"))
         await quorate.sleep(10)
         return await child
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await pause(5)
-            await children_of(host)[0].delete()
-            with pytest.raises(quorate.NotFound):
-                await run
-            assert EVENTS.count("x") == 1
-            for count in (2, 3):
-                await run.delete()
-                await host.runs.start(host.agents.get(Parent, "parent").play(), request_id="p")
-                assert await run == "x"
-                assert EVENTS.count("x") == count
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await pause(5)
+        await children_of(host)[0].delete()
+        with pytest.raises(quorate.NotFound):
+            await run
+        assert EVENTS.count("x") == 1
+        for count in (2, 3):
+            await run.delete()
+            await host.runs.start(host.agents.get(Parent, "parent").play(), request_id="p")
+            assert await run == "x"
+            assert EVENTS.count("x") == count
 
 
-def test_the_children_of_a_dead_agents_run_are_cancelled():
-    async def scenario():
-        async with family(lambda *both: awaited(*both, "x", 500)) as (_, host, run):
-            await pause(5)
-            await host.agents.stop("parent")
-            assert await ended(run) == "failed"
-            assert await ended(children_of(host)[0]) == "cancelled"
-
-    run_scenario(scenario())
+async def test_the_children_of_a_dead_agents_run_are_cancelled():
+    async with family(lambda *both: awaited(*both, "x", 500)) as (_, host, run):
+        await pause(5)
+        await host.agents.stop("parent")
+        assert await ended(run) == "failed"
+        assert await ended(children_of(host)[0]) == "cancelled"
 
 
-def test_a_run_that_another_caller_started_is_not_cancelled():
+async def test_a_run_that_another_caller_started_is_not_cancelled():
     async def body(agent, worker):
         await quorate.sleep(5)
         await with_id(agent, worker, "x", 15)
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            call = host.agents.get(Worker, "worker").work("x", 15)
-            shared = await host.runs.start(call, request_id="chosen")
-            await pause(10)
-            await run.cancel()
-            assert await shared == "x"
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        call = host.agents.get(Worker, "worker").work("x", 15)
+        shared = await host.runs.start(call, request_id="chosen")
+        await pause(10)
+        await run.cancel()
+        assert await shared == "x"
 
 
-def test_types_streams_random_arguments_and_ordinary_calls_by_name():
+async def test_types_streams_random_arguments_and_ordinary_calls_by_name():
     async def body(agent, worker):
         assert await worker.typed(Receipt("r")) == Receipt("r")
         for proxy in (worker, agent.agents.get("worker")):
@@ -414,13 +369,10 @@ def test_types_streams_random_arguments_and_ordinary_calls_by_name():
         assert await agent.agents.get("worker").hear("plain") == "plain"
         await agent.agents.get(Worker, "other").work(str(uuid.uuid4()), 100)
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await run
-            assert EVENTS.count("spoken") == 2
-            assert len(children_of(host)) == len(await host.runs.list()) - 1 == 4
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await run
+        assert EVENTS.count("spoken") == 2
+        assert len(children_of(host)) == len(await host.runs.list()) - 1 == 4
 
 
 @pytest.mark.parametrize(
@@ -431,17 +383,14 @@ def test_types_streams_random_arguments_and_ordinary_calls_by_name():
         (lambda *_: HERE["host"].agents.get(Worker, "worker").work("x"), "another host"),
     ],
 )
-def test_a_call_that_cannot_be_a_child_is_refused(body, reason):
-    async def scenario():
-        async with family(body) as (_, host, run):
-            with pytest.raises(quorate.UsageError, match=reason):
-                await run
-            assert len(await host.runs.list()) == 1
-
-    run_scenario(scenario())
+async def test_a_call_that_cannot_be_a_child_is_refused(body, reason):
+    async with family(body) as (_, host, run):
+        with pytest.raises(quorate.UsageError, match=reason):
+            await run
+        assert len(await host.runs.list()) == 1
 
 
-def test_a_run_from_before_links_continues_and_its_later_calls_are_children(monkeypatch):
+async def test_a_run_from_before_links_continues_and_its_later_calls_are_children(monkeypatch):
     async def body(agent, worker):
         first = await worker.work("early")
         await quorate.step("between", note, "between")
@@ -450,18 +399,15 @@ def test_a_run_from_before_links_continues_and_its_later_calls_are_children(monk
         await quorate.sleep(100)
         return first, second
 
-    async def scenario():
-        monkeypatch.setattr(child_links, "LINKS_VERSION", 99)
-        monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.LINKS_VERSION", 99)
-        async with family(body) as (_, host, run):
-            await pause(5)
-            monkeypatch.undo()
-            await replay(host, 1)
-            await run.send("go")
-            assert list(await run) == ["early", "late"]
-            assert EVENTS.count("late") == EVENTS.count("between") == len(children_of(host)) == 1
-
-    run_scenario(scenario())
+    monkeypatch.setattr(child_links, "LINKS_VERSION", 99)
+    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.LINKS_VERSION", 99)
+    async with family(body) as (_, host, run):
+        await pause(5)
+        monkeypatch.undo()
+        await replay(host, 1)
+        await run.send("go")
+        assert list(await run) == ["early", "late"]
+        assert EVENTS.count("late") == EVENTS.count("between") == len(children_of(host)) == 1
 
 
 # --- jobs and messages ----------------------------------------------------------------------------
@@ -516,7 +462,7 @@ def test_jobs_and_messages_of_bodies_and_steps_are_sent_once():
     run_scenario(sends_once())
 
 
-def test_after_a_retry_only_other_content_is_sent_again():
+async def test_after_a_retry_only_other_content_is_sent_again():
     labels = ["old", "new"]
 
     async def pick():
@@ -528,29 +474,23 @@ def test_after_a_retry_only_other_content_is_sent_again():
         await quorate.step("last", note, "last")
         await quorate.sleep(2)
 
-    async def scenario():
-        FAILING["last"] = 1
-        async with family(body) as (_, host, run):
-            assert await ended(run) == "failed"
-            await run.retry()
-            await run
-            assert [EVENTS.count(label) for label in ("old", "new", "same")] == [2, 2, 2]
-            assert await depth(host) == 9
-
-    run_scenario(scenario())
+    FAILING["last"] = 1
+    async with family(body) as (_, host, run):
+        assert await ended(run) == "failed"
+        await run.retry()
+        await run
+        assert [EVENTS.count(label) for label in ("old", "new", "same")] == [2, 2, 2]
+        assert await depth(host) == 9
 
 
-def test_an_anonymous_agent_cannot_put_a_job_with_its_turn():
+async def test_an_anonymous_agent_cannot_put_a_job_with_its_turn():
     class Clerk(quorate.Agent):
         async def put(self):
             await self.agents.queue("jobs").put("x", delivery="exactly_once")
 
-    async def scenario():
-        async with VirtualCluster.local(1) as cluster:
-            with pytest.raises(quorate.UsageError, match="anonymous"):
-                await (await cluster.hosts["a"].agents.spawn(Clerk)).put()
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(1) as cluster:
+        with pytest.raises(quorate.UsageError, match="anonymous"):
+            await (await cluster.hosts["a"].agents.spawn(Clerk)).put()
 
 
 # --- injected bugs --------------------------------------------------------------------------------
@@ -576,22 +516,19 @@ def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
         run_scenario(scenario())
 
 
-def test_a_body_that_swallows_the_loss_of_its_host_starts_no_other_run():
+async def test_a_body_that_swallows_the_loss_of_its_host_starts_no_other_run():
     async def body(agent, worker):
         with suppress(asyncio.CancelledError):
             await quorate.sleep(5)
         return await asyncio.create_task(awaited(agent, worker, "x"))
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await replay(host)
-            assert await run == "x"
-            assert EVENTS == ["begin x", "x"]
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await replay(host)
+        assert await run == "x"
+        assert EVENTS == ["begin x", "x"]
 
 
-def test_a_timeout_that_has_sent_a_message_is_not_taken_back():
+async def test_a_timeout_that_has_sent_a_message_is_not_taken_back():
     async def body(agent, worker):
         try:
             await quorate.receive("paid", timeout=1)
@@ -600,20 +537,17 @@ def test_a_timeout_that_has_sent_a_message_is_not_taken_back():
         else:
             await quorate.step("ship", note, "ship")
 
-    async def scenario():
-        async with family(body) as (_, host, run):
+    async with family(body) as (_, host, run):
+        await run
+        await pause(1)
+        outcomes = set()
+        for number in range(30):
+            EVENTS.clear()
+            run = await host.runs.start(host.agents.get(Parent, "parent").play())
+            await pause(0.97 + 0.003 * number)
+            with suppress(quorate.Refused):
+                await run.send("paid", True)
             await run
             await pause(1)
-            outcomes = set()
-            for number in range(30):
-                EVENTS.clear()
-                run = await host.runs.start(host.agents.get(Parent, "parent").play())
-                await pause(0.97 + 0.003 * number)
-                with suppress(quorate.Refused):
-                    await run.send("paid", True)
-                await run
-                await pause(1)
-                outcomes.add(tuple(EVENTS))
-            assert outcomes == {("ship",), ("refund",)}
-
-    run_scenario(scenario())
+            outcomes.add(tuple(EVENTS))
+        assert outcomes == {("ship",), ("refund",)}

@@ -75,46 +75,40 @@ def test_a_deletion_without_comparisons_is_noticed(monkeypatch):
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypatch, hosts):
+async def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypatch, hosts):
     monkeypatch.setattr(retention, "REVIEW_ROWS", 5)
 
-    async def scenario():
-        async with running(Worker, hosts=hosts) as cluster:
-            host = await cluster.leader()
-            now_ms = host.group.time.now_ms()
-            for name, count in (("alive", 600), ("back", 2), ("dead", 120)):
-                await host.agents.start(Worker, name)
-                ids = (f"{name}{n}" for n in range(count))
-                await commit(host, (writes_of(id_, "waiting", now_ms, agent=name) for id_ in ids))
+    async with running(Worker, hosts=hosts) as cluster:
+        host = await cluster.leader()
+        now_ms = host.group.time.now_ms()
+        for name, count in (("alive", 600), ("back", 2), ("dead", 120)):
+            await host.agents.start(Worker, name)
+            ids = (f"{name}{n}" for n in range(count))
+            await commit(host, (writes_of(id_, "waiting", now_ms, agent=name) for id_ in ids))
+        await pause(ROUND_S)
+        with counted_reads(monkeypatch) as reads:
             await pause(ROUND_S)
-            with counted_reads(monkeypatch) as reads:
-                await pause(ROUND_S)
-            assert reads.total < 50
-            await host.agents.stop("dead")
-            await host.agents.stop("back")
-            await pause(retention.NOBODY_S - 2)
-            await host.agents.start(Worker, "back")
-            await commit(host, [writes_of("late", "waiting", now_ms, agent="dead")])
-            assert (await host.runs.count())["failed"] == 0
-            await pause(3 * ROUND_S)
-            assert (await host.runs.count(agent="dead"))["failed"] == 120
-            assert (await host.runs.count())["waiting"] == 603
-            await pause(retention.NOBODY_S)
-            with pytest.raises(quorate.AgentNotFound):
-                await host.runs.get("late")
-
-    run_scenario(scenario())
+        assert reads.total < 50
+        await host.agents.stop("dead")
+        await host.agents.stop("back")
+        await pause(retention.NOBODY_S - 2)
+        await host.agents.start(Worker, "back")
+        await commit(host, [writes_of("late", "waiting", now_ms, agent="dead")])
+        assert (await host.runs.count())["failed"] == 0
+        await pause(3 * ROUND_S)
+        assert (await host.runs.count(agent="dead"))["failed"] == 120
+        assert (await host.runs.count())["waiting"] == 603
+        await pause(retention.NOBODY_S)
+        with pytest.raises(quorate.AgentNotFound):
+            await host.runs.get("late")
 
 
-def test_a_new_leader_finds_the_runs_of_agents_that_died_before():
-    async def scenario():
-        async with running() as cluster:
-            old = await cluster.leader()
-            now_ms, names = old.group.time.now_ms(), ("a", "a b", "a+", "ab")
-            await commit(old, (writes_of(one, "waiting", now_ms, agent=one) for one in names))
-            await pause(1)
-            await cluster.kill(old.id)
-            await pause(retention.NOBODY_S + 4 * ROUND_S)
-            assert (await (await cluster.leader()).runs.count())["failed"] == len(names)
-
-    run_scenario(scenario())
+async def test_a_new_leader_finds_the_runs_of_agents_that_died_before():
+    async with running() as cluster:
+        old = await cluster.leader()
+        now_ms, names = old.group.time.now_ms(), ("a", "a b", "a+", "ab")
+        await commit(old, (writes_of(one, "waiting", now_ms, agent=one) for one in names))
+        await pause(1)
+        await cluster.kill(old.id)
+        await pause(retention.NOBODY_S + 4 * ROUND_S)
+        assert (await (await cluster.leader()).runs.count())["failed"] == len(names)

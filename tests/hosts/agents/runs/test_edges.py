@@ -43,73 +43,58 @@ class Edge(quorate.Agent):
         await asyncio.gather(quorate.step("late", late), quorate.step("bad", int, "x"))
 
 
-def test_what_is_sent_comes_once_in_its_order_and_answers_have_their_type():
-    async def scenario():
-        async with one_on_b(Edge) as (cluster, edge):
-            run = await cluster.hosts["a"].runs.start(edge.letters(3))
-            for value, id_ in ((1, "z"), (9, "z"), (2, None), (3, "a")):
-                await run.send("letter", value, request_id=id_)
-            assert await run == Letters([1, 2, 3])
-            await run.send("letter", 3, request_id="a")
-            assert await edge.letters(0) == Letters([])
-
-    run_scenario(scenario())
+async def test_what_is_sent_comes_once_in_its_order_and_answers_have_their_type():
+    async with one_on_b(Edge) as (cluster, edge):
+        run = await cluster.hosts["a"].runs.start(edge.letters(3))
+        for value, id_ in ((1, "z"), (9, "z"), (2, None), (3, "a")):
+            await run.send("letter", value, request_id=id_)
+        assert await run == Letters([1, 2, 3])
+        await run.send("letter", 3, request_id="a")
+        assert await edge.letters(0) == Letters([])
 
 
-def test_each_branch_finds_its_own_wait_on_the_next_host():
-    async def scenario():
-        async with one_on_b(Edge) as (cluster, edge):
-            run = await cluster.hosts["a"].runs.start(edge.branches())
-            await run.send("letter", "for quick")
-            await run.send("letter", "for slow")
-            await pause(2)
-            await cluster.hosts["a"].agents.move("one", "c")
-            await run.send("end")
-            assert await run == ["for slow", "for quick"]
-
-    run_scenario(scenario())
+async def test_each_branch_finds_its_own_wait_on_the_next_host():
+    async with one_on_b(Edge) as (cluster, edge):
+        run = await cluster.hosts["a"].runs.start(edge.branches())
+        await run.send("letter", "for quick")
+        await run.send("letter", "for slow")
+        await pause(2)
+        await cluster.hosts["a"].agents.move("one", "c")
+        await run.send("end")
+        assert await run == ["for slow", "for quick"]
 
 
-def test_no_step_outlives_its_run_and_one_request_tries_it_again_once():
-    async def scenario():
-        async with one_on_b(Edge) as (cluster, edge):
-            run = await cluster.hosts["a"].runs.start(edge.one_fails())
-            await pause(2)
-            await run.retry(request_id="again")
-            assert [(one.step, one.status) async for one in run.watch()] == [("bad", "failed")]
-            await run.retry(request_id="again")
-            assert run.status == "failed" and not LATE
-
-    run_scenario(scenario())
+async def test_no_step_outlives_its_run_and_one_request_tries_it_again_once():
+    async with one_on_b(Edge) as (cluster, edge):
+        run = await cluster.hosts["a"].runs.start(edge.one_fails())
+        await pause(2)
+        await run.retry(request_id="again")
+        assert [(one.step, one.status) async for one in run.watch()] == [("bad", "failed")]
+        await run.retry(request_id="again")
+        assert run.status == "failed" and not LATE
 
 
-def test_a_run_that_cannot_go_on_ends():
-    async def scenario():
-        async with one_on_b(Edge) as (cluster, edge):
-            a = cluster.hosts["a"]
-            with pytest.raises(quorate.UsageError, match="did you mean 'letters'"):
-                await (await a.runs.start(edge.leters(1)))
-            with pytest.raises(quorate.UsageError, match="delay=: expected"):
-                await a.runs.start(edge.letters(1), delay="soon")
-            run = await a.runs.start(edge.letters(1))
-            await pause(1)
-            await a.agents.start(Edge, "one", on_conflict="replace")
-            with pytest.raises(quorate.AgentNotFound, match="died while run"):
-                await run
-
-    run_scenario(scenario())
+async def test_a_run_that_cannot_go_on_ends():
+    async with one_on_b(Edge) as (cluster, edge):
+        a = cluster.hosts["a"]
+        with pytest.raises(quorate.UsageError, match="did you mean 'letters'"):
+            await (await a.runs.start(edge.leters(1)))
+        with pytest.raises(quorate.UsageError, match="delay=: expected"):
+            await a.runs.start(edge.letters(1), delay="soon")
+        run = await a.runs.start(edge.letters(1))
+        await pause(1)
+        await a.agents.start(Edge, "one", on_conflict="replace")
+        with pytest.raises(quorate.AgentNotFound, match="died while run"):
+            await run
 
 
-def test_who_waits_for_a_run_hears_that_the_own_host_stops():
-    async def scenario():
-        async with one_on_b(Edge) as (cluster, edge):
-            run = await cluster.hosts["a"].runs.start(edge.letters(1))
-            waits = (run, anext(run.watch()), anext(run.pieces()))
-            ended = asyncio.gather(*waits, return_exceptions=True)
-            await cluster.hosts["a"].stop()
-            assert {type(error) for error in await ended} == {quorate.Stopped}
-
-    run_scenario(scenario())
+async def test_who_waits_for_a_run_hears_that_the_own_host_stops():
+    async with one_on_b(Edge) as (cluster, edge):
+        run = await cluster.hosts["a"].runs.start(edge.letters(1))
+        waits = (run, anext(run.watch()), anext(run.pieces()))
+        ended = asyncio.gather(*waits, return_exceptions=True)
+        await cluster.hosts["a"].stop()
+        assert {type(error) for error in await ended} == {quorate.Stopped}
 
 
 def test_a_host_that_stops_begins_no_step():

@@ -10,13 +10,15 @@ from quorate.hosts.agents.runs import compensation, executor
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, fail, play, step, take_back
 
+pytestmark = pytest.mark.runner(run=play)
+
 
 async def ending(run):
     (result,) = await asyncio.gather(run, return_exceptions=True)
     return run.status, str(result)
 
 
-def test_a_step_that_finishes_in_spite_of_its_cancellation_is_undone():
+async def test_a_step_that_finishes_in_spite_of_its_cancellation_is_undone(stage, /):
     async def stubborn():
         with suppress(asyncio.CancelledError):
             await pause(5)
@@ -27,12 +29,9 @@ def test_a_step_that_finishes_in_spite_of_its_cancellation_is_undone():
             group.create_task(quorate.step("hotel", stubborn, undo=take_back))
             group.create_task(quorate.step("flight", fail, "flight", 1))
 
-    async def scenario(stage):
-        await stage.start(body)
-        assert (await ending(stage.run))[0] == "failed"
-        assert EFFECTS == ["flight failed", "hotel", "undo hotel"]
-
-    play(scenario)
+    await stage.start(body)
+    assert (await ending(stage.run))[0] == "failed"
+    assert EFFECTS == ["flight failed", "hotel", "undo hotel"]
 
 
 @pytest.mark.parametrize(("hosts", "after_s"), [(1, 0.5), (3, 0.5), (5, 3), (1, 60)])
@@ -60,7 +59,7 @@ def test_a_cancelled_run_cleans_up_and_is_undone(hosts, after_s):
 
 
 @pytest.mark.parametrize("how", ["hangs", "swallows"])
-def test_a_clean_up_that_never_ends_is_cut_off(how):
+async def test_a_clean_up_that_never_ends_is_cut_off(stage, /, how):
     async def body(_):
         await step("charge", undo=take_back)
         try:
@@ -72,17 +71,14 @@ def test_a_clean_up_that_never_ends_is_cut_off(how):
             with suppress(asyncio.CancelledError):
                 await quorate.receive("never")
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.run.cancel()
-        status, text = await asyncio.wait_for(ending(stage.run), 65)
-        assert (status, EFFECTS) == ("cancelled", ["charge", "undo charge"])
-        assert ("unfinished: 'slow'" in text) == (how == "hangs")
-
-    play(scenario)
+    await stage.start(body)
+    await stage.run.cancel()
+    status, text = await asyncio.wait_for(ending(stage.run), 65)
+    assert (status, EFFECTS) == ("cancelled", ["charge", "undo charge"])
+    assert ("unfinished: 'slow'" in text) == (how == "hangs")
 
 
-def test_an_undo_that_fails_is_named_and_can_be_retried():
+async def test_an_undo_that_fails_is_named_and_can_be_retried(stage, /):
     broken = [True]
 
     async def refund(what):
@@ -93,22 +89,19 @@ def test_an_undo_that_fails_is_named_and_can_be_retried():
         await step("charge", undo=refund)
         raise ValueError("no seat")
 
-    async def scenario(stage):
-        await stage.start(body)
-        assert (await ending(stage.run))[0] == "failed"
-        assert "no seat; step 'charge' could not be undone" in stage.run.describe()["error"]
-        assert stage.run.not_undone() == ["charge"]
-        broken.clear()
-        await stage.run.cancel()
-        with pytest.raises(ValueError, match=r"no seat$"):
-            await stage.run
-        assert [one for one in EFFECTS if "undo" in one] == ["undo hotel", "undo charge"]
-        assert (stage.run.status, stage.run.not_undone()) == ("failed", [])
-
-    play(scenario)
+    await stage.start(body)
+    assert (await ending(stage.run))[0] == "failed"
+    assert "no seat; step 'charge' could not be undone" in stage.run.describe()["error"]
+    assert stage.run.not_undone() == ["charge"]
+    broken.clear()
+    await stage.run.cancel()
+    with pytest.raises(ValueError, match=r"no seat$"):
+        await stage.run
+    assert [one for one in EFFECTS if "undo" in one] == ["undo hotel", "undo charge"]
+    assert (stage.run.status, stage.run.not_undone()) == ("failed", [])
 
 
-def test_a_retry_keeps_its_path_while_an_undone_step_is_done_again():
+async def test_a_retry_keeps_its_path_while_an_undone_step_is_done_again(stage, /):
     down = [True]
 
     async def ship():
@@ -121,23 +114,20 @@ def test_a_retry_keeps_its_path_while_an_undone_step_is_done_again():
                 await step("bonus", 10)
         await quorate.step("ship", ship)
 
-    async def scenario(stage):
-        await stage.start(body)
-        for _ in range(2):
-            assert (await ending(stage.run))[0] == "failed"
-            await stage.run.retry()
-        down.clear()
-        await pause(0.5)
-        await stage.replay()
-        await stage.run
-        assert EFFECTS == ["charge", "ship failed", "undo charge"] * 2 + ["charge", "ship"]
-        assert len(set(KEYS)) == len(KEYS) - 2, "only the failed step keeps its key"
-
-    play(scenario)
+    await stage.start(body)
+    for _ in range(2):
+        assert (await ending(stage.run))[0] == "failed"
+        await stage.run.retry()
+    down.clear()
+    await pause(0.5)
+    await stage.replay()
+    await stage.run
+    assert EFFECTS == ["charge", "ship failed", "undo charge"] * 2 + ["charge", "ship"]
+    assert len(set(KEYS)) == len(KEYS) - 2, "only the failed step keeps its key"
 
 
 @pytest.mark.parametrize("ends_by", ["step", "wrapped", "logic", "timeout", "cancel"])
-def test_a_retry_repeats_only_the_failure_that_ended_the_run(ends_by):
+async def test_a_retry_repeats_only_the_failure_that_ended_the_run(stage, /, ends_by):
     down = [True]
 
     async def service(name):
@@ -163,17 +153,14 @@ def test_a_retry_repeats_only_the_failure_that_ended_the_run(ends_by):
         if ends_by in ("timeout", "cancel"):
             await asyncio.wait_for(step("ship", 1000 if down else 1), 5)
 
-    async def scenario(stage):
-        await stage.start(body)
-        if ends_by == "cancel":
-            await stage.run.cancel()
-        await ending(stage.run)
-        down.clear()
-        await stage.run.retry()
-        await stage.run
-        assert [one for one in EFFECTS if one in ("card", "bank", "ship")] == ["bank", "ship"]
-
-    play(scenario)
+    await stage.start(body)
+    if ends_by == "cancel":
+        await stage.run.cancel()
+    await ending(stage.run)
+    down.clear()
+    await stage.run.retry()
+    await stage.run
+    assert [one for one in EFFECTS if one in ("card", "bank", "ship")] == ["bank", "ship"]
 
 
 @pytest.mark.parametrize("swallows", [False, True])
@@ -198,7 +185,7 @@ def test_a_run_at_the_step_limit_ends_and_is_undone(swallows, monkeypatch):
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_a_run_with_the_largest_arguments_ends(fails):
+async def test_a_run_with_the_largest_arguments_ends(stage, /, fails):
     async def body(_, text):
         if fails:
             error = ValueError("too big")
@@ -206,18 +193,15 @@ def test_a_run_with_the_largest_arguments_ends(fails):
             raise error
         return text
 
-    async def scenario(stage):
-        await stage.start(body, "x" * 999_000)
-        status, text = await ending(stage.run)
-        assert (status, text[-7:]) == (("failed", "too big") if fails else ("done", "x" * 7))
-
-    play(scenario)
+    await stage.start(body, "x" * 999_000)
+    status, text = await ending(stage.run)
+    assert (status, text[-7:]) == (("failed", "too big") if fails else ("done", "x" * 7))
 
 
 @pytest.mark.parametrize(
     "error", [quorate.Fenced("other"), SystemExit(3), asyncio.CancelledError()]
 )
-def test_whatever_a_step_raises_ends_the_run(error):
+async def test_whatever_a_step_raises_ends_the_run(stage, /, error):
     async def raises():
         raise error
 
@@ -225,11 +209,8 @@ def test_whatever_a_step_raises_ends_the_run(error):
         await step("charge", undo=take_back)
         await quorate.step("raises", raises)
 
-    async def scenario(stage):
-        await stage.start(body)
-        assert (stage.run.status, EFFECTS) == ("failed", ["charge", "undo charge"])
-
-    play(scenario)
+    await stage.start(body)
+    assert (stage.run.status, EFFECTS) == ("failed", ["charge", "undo charge"])
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
@@ -268,7 +249,7 @@ def test_continue_as_new_keeps_messages_and_pieces_and_starts_an_empty_journal(h
     play(scenario, hosts)
 
 
-def test_each_branch_of_a_cancelled_gather_finishes_its_clean_up():
+async def test_each_branch_of_a_cancelled_gather_finishes_its_clean_up(stage, /):
     async def body(_):
         async def branch(seconds):
             try:
@@ -279,18 +260,15 @@ def test_each_branch_of_a_cancelled_gather_finishes_its_clean_up():
 
         await asyncio.gather(branch(1), branch(2), branch(9))
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.run.cancel()
-        await pause(4)
-        await stage.replay()
-        assert await ending(stage.run) == ("cancelled", "run 'r' was cancelled")
-        assert [f"{what} {n}" for n in (1, 2, 9) for what in ("stop", "delete")] == EFFECTS
-
-    play(scenario)
+    await stage.start(body)
+    await stage.run.cancel()
+    await pause(4)
+    await stage.replay()
+    assert await ending(stage.run) == ("cancelled", "run 'r' was cancelled")
+    assert [f"{what} {n}" for n in (1, 2, 9) for what in ("stop", "delete")] == EFFECTS
 
 
-def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure():
+async def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure(stage, /):
     down = [True]
 
     async def ship():
@@ -303,23 +281,20 @@ def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure():
             await step("unlock")
         await quorate.receive("end")
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.run.retry()
-        await ending(stage.run)
-        down.clear()
-        await stage.run.retry()
-        await pause(1)
-        await stage.replay()
-        await stage.run.send("end")
-        await stage.run
-        assert EFFECTS == ["ship failed", "unlock", "ship failed", "ship", "unlock"]
-        assert KEYS[1] != KEYS[-1]
-
-    play(scenario)
+    await stage.start(body)
+    await stage.run.retry()
+    await ending(stage.run)
+    down.clear()
+    await stage.run.retry()
+    await pause(1)
+    await stage.replay()
+    await stage.run.send("end")
+    await stage.run
+    assert EFFECTS == ["ship failed", "unlock", "ship failed", "ship", "unlock"]
+    assert KEYS[1] != KEYS[-1]
 
 
-def test_a_failure_counts_as_handled_while_its_fallback_is_under_way():
+async def test_a_failure_counts_as_handled_while_its_fallback_is_under_way(stage, /):
     async def body(_):
         async def pay():
             with suppress(ConnectionError):
@@ -329,16 +304,13 @@ def test_a_failure_counts_as_handled_while_its_fallback_is_under_way():
         await asyncio.wait([asyncio.ensure_future(pay())], timeout=1)
         raise RuntimeError("too slow")
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.run.retry()
-        await ending(stage.run)
-        assert EFFECTS == ["card failed"]
-
-    play(scenario)
+    await stage.start(body)
+    await stage.run.retry()
+    await ending(stage.run)
+    assert EFFECTS == ["card failed"]
 
 
-def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named():
+async def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named(stage, /):
     async def book():
         await do("book")
         return object()
@@ -346,11 +318,8 @@ def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named():
     async def body(_):
         await quorate.step("book", book, retry=3, undo=take_back)
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=10)
-        assert (stage.run.status, stage.run.not_undone(), EFFECTS) == ("failed", ["book"], ["book"])
-
-    play(scenario)
+    await stage.start(body, wait_s=10)
+    assert (stage.run.status, stage.run.not_undone(), EFFECTS) == ("failed", ["book"], ["book"])
 
 
 def test_an_undo_that_hangs_does_not_block_the_others(monkeypatch):

@@ -114,50 +114,44 @@ def test_an_index_that_misses_changes_is_noticed(small, monkeypatch):
         run_scenario(change_and_compare(1, seed=1))
 
 
-def test_the_status_follows_the_time_in_both_directions(small, monkeypatch):
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            now_ms = host.group.time.now_ms()
-            await commit(
-                host,
-                (
-                    writes_of(f"r{n}", "waiting", now_ms, due_ms=now_ms + (3000 if n else 9000))
-                    for n in range(11)
-                ),
-            )
-            assert (await host.runs.count())["waiting"] == 11
-            await pause(4)
-            assert [run.id for run in await host.runs.list(status="waiting")] == ["r0"]
-            assert len(await host.runs.list(status="running")) == 10
-            with monkeypatch.context() as patch:  # as in a new era
-                patch.setattr(type(host.group.time), "now_ms", lambda self: now_ms)
-                assert len(host.runs.list(status="waiting")) == 11
-
-    run_scenario(scenario())
+async def test_the_status_follows_the_time_in_both_directions(small, monkeypatch):
+    async with running(hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        now_ms = host.group.time.now_ms()
+        await commit(
+            host,
+            (
+                writes_of(f"r{n}", "waiting", now_ms, due_ms=now_ms + (3000 if n else 9000))
+                for n in range(11)
+            ),
+        )
+        assert (await host.runs.count())["waiting"] == 11
+        await pause(4)
+        assert [run.id for run in await host.runs.list(status="waiting")] == ["r0"]
+        assert len(await host.runs.list(status="running")) == 10
+        with monkeypatch.context() as patch:  # as in a new era
+            patch.setattr(type(host.group.time), "now_ms", lambda self: now_ms)
+            assert len(host.runs.list(status="waiting")) == 11
 
 
-def test_real_runs_are_listed_as_they_fail_and_are_retried():
-    async def scenario():
-        async with running(Worker) as cluster:
-            host, other = cluster.hosts["a"], cluster.hosts["c"]
-            worker = await host.agents.start(Worker, "w")
-            assert not any((await other.runs.count()).values())
-            await (await host.runs.start(worker.work(), request_id="b"))
-            failed = await host.runs.start(worker.work(True), request_id="c")
-            with pytest.raises(ValueError, match="no"):
-                await failed
-            await host.runs.start(worker.work(), request_id="a", delay=600)
-            for _ in range(2):
-                found = await other.runs.list(agent="w", order="newest")
-                assert [(run.id, run.status) for run in found] == [
-                    *(("a", "waiting"), ("c", "failed"), ("b", "done"))
-                ]
-                await failed.retry()
-                await pause(1)
-            assert [run.id for run in await other.runs.list()] == ["a", "b", "c"]
-
-    run_scenario(scenario())
+async def test_real_runs_are_listed_as_they_fail_and_are_retried():
+    async with running(Worker) as cluster:
+        host, other = cluster.hosts["a"], cluster.hosts["c"]
+        worker = await host.agents.start(Worker, "w")
+        assert not any((await other.runs.count()).values())
+        await (await host.runs.start(worker.work(), request_id="b"))
+        failed = await host.runs.start(worker.work(True), request_id="c")
+        with pytest.raises(ValueError, match="no"):
+            await failed
+        await host.runs.start(worker.work(), request_id="a", delay=600)
+        for _ in range(2):
+            found = await other.runs.list(agent="w", order="newest")
+            assert [(run.id, run.status) for run in found] == [
+                *(("a", "waiting"), ("c", "failed"), ("b", "done"))
+            ]
+            await failed.retry()
+            await pause(1)
+        assert [run.id for run in await other.runs.list()] == ["a", "b", "c"]
 
 
 def test_the_index_is_rebuilt_after_a_snapshot(monkeypatch):
@@ -189,130 +183,112 @@ def test_the_index_is_rebuilt_after_a_snapshot(monkeypatch):
     run_scenario(scenario())
 
 
-def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch):
+async def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch):
     stored = 2000
 
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            now_ms = host.group.time.now_ms()
-            await commit(host, (writes_of(f"r{n}", "done", now_ms - n) for n in range(stored)))
-            await commit(host, [writes_of("x", "failed", now_ms - stored, agent="rare")])
-            with counted_reads(monkeypatch) as reads:
-                assert await read_page(host.runs, status="suspended") == []
-                assert reads.total < 10, "ended runs are not indexed until they are needed"
-                assert len(await read_page(host.runs, status="failed")) == 1
-                assert await read_page(host.runs, pattern="*-none") == []
-                assert len(await read_page(host.runs, limit=stored, order="newest")) == stored
-                await listing.describe_all(await read_page(host.runs, limit=stored))
-                assert len([run async for run in host.runs.list(limit=200)]) == stored + 1
-            assert reads.most <= 400
-            since = host.runs.get("r2").describe()["started"]
-            with counted_reads(monkeypatch) as reads:
-                for order in ("id", "newest"):
-                    for only in ({"status": "failed"}, {"agent": "rare"}, {"pattern": "x*"}):
-                        assert [r.id for r in await host.runs.list(order=order, **only)] == ["x"]
-                    assert len(await host.runs.list(order=order, since=since)) == 3
-                assert (await host.runs.count())["done"] == stored
-                await host.health()
-            assert reads.total < 50
-
-    run_scenario(scenario())
+    async with running(hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        now_ms = host.group.time.now_ms()
+        await commit(host, (writes_of(f"r{n}", "done", now_ms - n) for n in range(stored)))
+        await commit(host, [writes_of("x", "failed", now_ms - stored, agent="rare")])
+        with counted_reads(monkeypatch) as reads:
+            assert await read_page(host.runs, status="suspended") == []
+            assert reads.total < 10, "ended runs are not indexed until they are needed"
+            assert len(await read_page(host.runs, status="failed")) == 1
+            assert await read_page(host.runs, pattern="*-none") == []
+            assert len(await read_page(host.runs, limit=stored, order="newest")) == stored
+            await listing.describe_all(await read_page(host.runs, limit=stored))
+            assert len([run async for run in host.runs.list(limit=200)]) == stored + 1
+        assert reads.most <= 400
+        since = host.runs.get("r2").describe()["started"]
+        with counted_reads(monkeypatch) as reads:
+            for order in ("id", "newest"):
+                for only in ({"status": "failed"}, {"agent": "rare"}, {"pattern": "x*"}):
+                    assert [r.id for r in await host.runs.list(order=order, **only)] == ["x"]
+                assert len(await host.runs.list(order=order, since=since)) == 3
+            assert (await host.runs.count())["done"] == stored
+            await host.health()
+        assert reads.total < 50
 
 
-def test_a_long_page_that_is_not_awaited_is_read_at_the_call(small, monkeypatch):
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            now_ms = host.group.time.now_ms()
-            await commit(host, (writes_of(f"r{n:02}", "done", now_ms) for n in range(20)))
+async def test_a_long_page_that_is_not_awaited_is_read_at_the_call(small, monkeypatch):
+    async with running(hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        now_ms = host.group.time.now_ms()
+        await commit(host, (writes_of(f"r{n:02}", "done", now_ms) for n in range(20)))
 
-            def page():
-                return host.runs.list(status="done", limit=15)
+        def page():
+            return host.runs.list(status="done", limit=15)
 
-            assert len(page()) == len([*page()]) == len([] + page()) == 15  # noqa: RUF005
-            assert page() and page() != [] and page()[14].id == page().after == "r14"
-            assert len(page() + page()) == 30 and isinstance(page(), list)
-            before = page()
-            await commit(host, [writes_of("a", "done", now_ms)])
-            assert (before[0].id, (await before)[0].id) == ("r00", "a")
-            with monkeypatch.context() as patch:  # as in another thread
-                patch.setattr(type(host.group.own_loop), "is_free", lambda self: False)
-                patch.delattr(RunIndex, "update")
-                assert len(page()) == 15 and not host.runs.list(status="failed")
-
-    run_scenario(scenario())
+        assert len(page()) == len([*page()]) == len([] + page()) == 15  # noqa: RUF005
+        assert page() and page() != [] and page()[14].id == page().after == "r14"
+        assert len(page() + page()) == 30 and isinstance(page(), list)
+        before = page()
+        await commit(host, [writes_of("a", "done", now_ms)])
+        assert (before[0].id, (await before)[0].id) == ("r00", "a")
+        with monkeypatch.context() as patch:  # as in another thread
+            patch.setattr(type(host.group.own_loop), "is_free", lambda self: False)
+            patch.delattr(RunIndex, "update")
+            assert len(page()) == 15 and not host.runs.list(status="failed")
 
 
-def test_too_many_runs_are_listed_by_id_without_the_index(small, monkeypatch):
+async def test_too_many_runs_are_listed_by_id_without_the_index(small, monkeypatch):
     monkeypatch.setattr(index, "INDEXED_RUNS_MAX", 10)
 
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            runs, now_ms = host.runs, host.group.time.now_ms()
-            await commit(host, (writes_of(f"r{n}", "done", now_ms) for n in range(9)))
-            await commit(host, [writes_of("w", "waiting", now_ms)])
-            assert (await runs.count())["done"] == 9
-            await commit(host, [writes_of("x", "failed", now_ms)])
-            assert [run.id for run in await runs.list(status="failed")] == ["x"]
-            assert len(await runs.list(status="waiting", order="newest")) == 1
-            for read in (runs.count, lambda: runs.list(order="newest")):
-                with pytest.raises(quorate.LimitExceeded, match="list them by ID"):
-                    await read()
-            assert host.runtime.agents.parts.run_index._size == 1
-
-    run_scenario(scenario())
+    async with running(hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        runs, now_ms = host.runs, host.group.time.now_ms()
+        await commit(host, (writes_of(f"r{n}", "done", now_ms) for n in range(9)))
+        await commit(host, [writes_of("w", "waiting", now_ms)])
+        assert (await runs.count())["done"] == 9
+        await commit(host, [writes_of("x", "failed", now_ms)])
+        assert [run.id for run in await runs.list(status="failed")] == ["x"]
+        assert len(await runs.list(status="waiting", order="newest")) == 1
+        for read in (runs.count, lambda: runs.list(order="newest")):
+            with pytest.raises(quorate.LimitExceeded, match="list them by ID"):
+                await read()
+        assert host.runtime.agents.parts.run_index._size == 1
 
 
-def test_an_unused_index_is_dropped(monkeypatch):
+async def test_an_unused_index_is_dropped(monkeypatch):
     monkeypatch.setattr(index, "UNUSED_S", 8)
 
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            await host.runs.count()
-            await pause(15)
-            await commit(host, [writes_of("r", "done", host.group.time.now_ms())])
-            assert not host.runtime.agents.parts.run_index._changed
-            assert (await host.runs.count())["done"] == 1
-
-    run_scenario(scenario())
+    async with running(hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        await host.runs.count()
+        await pause(15)
+        await commit(host, [writes_of("r", "done", host.group.time.now_ms())])
+        assert not host.runtime.agents.parts.run_index._changed
+        assert (await host.runs.count())["done"] == 1
 
 
-def test_schedules_are_listed_in_slices(monkeypatch):
+async def test_schedules_are_listed_in_slices(monkeypatch):
     monkeypatch.setattr("quorate.hosts.agents.runs.runs.SLICE_SCHEDULES", 3)
 
-    async def scenario():
-        async with running(Worker, hosts=1) as cluster:
-            host = cluster.hosts["a"]
-            worker, names = await host.agents.start(Worker, "w"), list("abcdefghi")
-            for name in names:
-                await host.runs.schedule(name, worker.work(), every=3600)
-            await pause(1)
-            with counted_reads(monkeypatch) as reads:
-                for limit in (1, 3, 7, 100):
-                    assert [one.name async for one in host.runs.schedules(limit=limit)] == names
-                reads.most = 0
-                await host.runs.schedules()
-            assert reads.most < len(names)
-
-    run_scenario(scenario())
+    async with running(Worker, hosts=1) as cluster:
+        host = cluster.hosts["a"]
+        worker, names = await host.agents.start(Worker, "w"), list("abcdefghi")
+        for name in names:
+            await host.runs.schedule(name, worker.work(), every=3600)
+        await pause(1)
+        with counted_reads(monkeypatch) as reads:
+            for limit in (1, 3, 7, 100):
+                assert [one.name async for one in host.runs.schedules(limit=limit)] == names
+            reads.most = 0
+            await host.runs.schedules()
+        assert reads.most < len(names)
 
 
-def test_invalid_arguments_are_refused():
-    async def scenario():
-        async with running(hosts=1) as cluster:
-            runs = cluster.hosts["a"].runs
-            for wrong in (
-                *({"order": "oldest"}, {"status": "lost"}, {"agent": 7}, {"pattern": None}),
-                *({"since": "today"}, {"until": float("nan")}, {"since": True}, {"after": 3}),
-                *({"order": "newest", "after": one} for one in ("r1", "n" + "0" * 14 + "ff")),
-            ):
-                with pytest.raises(quorate.UsageError, match=f"{[*wrong][-1]}="):
-                    runs.list(**wrong)
-            with pytest.raises(quorate.UsageError, match="since="):
-                await runs.count(since="today")
-            assert await runs.list(since=-1e308, until=10**400) == []
-
-    run_scenario(scenario())
+async def test_invalid_arguments_are_refused():
+    async with running(hosts=1) as cluster:
+        runs = cluster.hosts["a"].runs
+        for wrong in (
+            *({"order": "oldest"}, {"status": "lost"}, {"agent": 7}, {"pattern": None}),
+            *({"since": "today"}, {"until": float("nan")}, {"since": True}, {"after": 3}),
+            *({"order": "newest", "after": one} for one in ("r1", "n" + "0" * 14 + "ff")),
+        ):
+            with pytest.raises(quorate.UsageError, match=f"{[*wrong][-1]}="):
+                runs.list(**wrong)
+        with pytest.raises(quorate.UsageError, match="since="):
+            await runs.count(since="today")
+        assert await runs.list(since=-1e308, until=10**400) == []

@@ -82,95 +82,80 @@ def hold(host, label, agent="a", **options):
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
-def test_runs_begin_in_the_order_of_their_starts_from_any_host(hosts):
-    async def scenario():
-        async with tenants(hosts) as cluster:
-            everyone, runs = list(cluster.hosts.items()), []
-            for number in range(12):
-                host, agent = everyone[number % hosts][1], everyone[-number % hosts][0]
-                call = host.agents.get(Tenant, agent).work(f"k{number}")
-                runs.append(await host.runs.start(call, key="k", key_limit=1))
-            assert await asyncio.gather(*runs) == begun()
-            assert most_at_once() == {"k": 1}
-
-    run_scenario(scenario())
+async def test_runs_begin_in_the_order_of_their_starts_from_any_host(hosts):
+    async with tenants(hosts) as cluster:
+        everyone, runs = list(cluster.hosts.items()), []
+        for number in range(12):
+            host, agent = everyone[number % hosts][1], everyone[-number % hosts][0]
+            call = host.agents.get(Tenant, agent).work(f"k{number}")
+            runs.append(await host.runs.start(call, key="k", key_limit=1))
+        assert await asyncio.gather(*runs) == begun()
+        assert most_at_once() == {"k": 1}
 
 
-def test_a_long_queue_does_not_hold_back_another_key():
-    async def scenario():
-        async with tenants(1) as cluster:
-            host = cluster.hosts["a"]
-            tenant = host.agents.get(Tenant, "a")
-            starts = (host.runs.start(tenant.work(f"b{n}", 0.05), key="big") for n in range(300))
-            runs = await asyncio.gather(*starts)
-            before = len(begun())
-            await (await host.runs.start(tenant.work("s", 0), key="small"))
-            assert begun().index("s") <= before + 4
-            assert len(host.runs.list(status="waiting")) > 250
-            await asyncio.gather(*runs)
-            assert [label for label in begun() if label != "s"] == [f"b{n}" for n in range(300)]
-            assert most_at_once() == {"b": 2, "s": 1}
-
-    run_scenario(scenario())
+async def test_a_long_queue_does_not_hold_back_another_key():
+    async with tenants(1) as cluster:
+        host = cluster.hosts["a"]
+        tenant = host.agents.get(Tenant, "a")
+        starts = (host.runs.start(tenant.work(f"b{n}", 0.05), key="big") for n in range(300))
+        runs = await asyncio.gather(*starts)
+        before = len(begun())
+        await (await host.runs.start(tenant.work("s", 0), key="small"))
+        assert begun().index("s") <= before + 4
+        assert len(host.runs.list(status="waiting")) > 250
+        await asyncio.gather(*runs)
+        assert [label for label in begun() if label != "s"] == [f"b{n}" for n in range(300)]
+        assert most_at_once() == {"b": 2, "s": 1}
 
 
-def test_a_queued_run_is_visible_keeps_its_messages_and_can_be_cancelled_and_retried():
-    async def scenario():
-        async with tenants() as cluster:
-            host = cluster.hosts["c"]
-            first, second, third = [await hold(host, f"k{n}", "b") for n in range(3)]
-            for _ in range(2):
-                await third.send("go", True)
-            await pause(1)
-            shown = [run.describe() for run in (first, third)]
-            assert [(one["status"], one["key"], one["queued"]) for one in shown] == [
-                ("running", "k", False),
-                ("waiting", "k", True),
-            ]
-            await second.cancel()
-            with pytest.raises(quorate.Cancelled):
-                await second
-            assert EVENTS == [("begin", "k0")]
-            await second.retry()
-            await second.send("go", True)
-            await pause(1)
-            assert second.describe()["queued"]
-            await first.send("go", False)
-            await asyncio.gather(second, third)
-            assert (first.status, begun()) == ("failed", ["k0", "k2", "k1"])
-            assert most_at_once() == {"k": 1}
-
-    run_scenario(scenario())
+async def test_a_queued_run_is_visible_keeps_its_messages_and_can_be_cancelled_and_retried():
+    async with tenants() as cluster:
+        host = cluster.hosts["c"]
+        first, second, third = [await hold(host, f"k{n}", "b") for n in range(3)]
+        for _ in range(2):
+            await third.send("go", True)
+        await pause(1)
+        shown = [run.describe() for run in (first, third)]
+        assert [(one["status"], one["key"], one["queued"]) for one in shown] == [
+            ("running", "k", False),
+            ("waiting", "k", True),
+        ]
+        await second.cancel()
+        with pytest.raises(quorate.Cancelled):
+            await second
+        assert EVENTS == [("begin", "k0")]
+        await second.retry()
+        await second.send("go", True)
+        await pause(1)
+        assert second.describe()["queued"]
+        await first.send("go", False)
+        await asyncio.gather(second, third)
+        assert (first.status, begun()) == ("failed", ["k0", "k2", "k1"])
+        assert most_at_once() == {"k": 1}
 
 
-def test_a_delayed_run_joins_the_queue_when_it_is_due_and_an_unloaded_run_keeps_its_slot():
-    async def scenario():
-        async with tenants(1) as cluster:
-            host = cluster.hosts["a"]
-            late, first = await hold(host, "k-late", delay=5), await hold(host, "k0")
-            await late.send("go", True)
-            await pause(1)
-            assert (late.status, late.describe()["queued"]) == ("waiting", False)
-            await pause(50)
-            assert (first.status, late.describe()["queued"], begun()) == ("waiting", True, ["k0"])
-            await first.cancel()
-            await late
-            assert most_at_once() == {"k": 1}
-
-    run_scenario(scenario())
+async def test_a_delayed_run_joins_the_queue_when_it_is_due_and_an_unloaded_run_keeps_its_slot():
+    async with tenants(1) as cluster:
+        host = cluster.hosts["a"]
+        late, first = await hold(host, "k-late", delay=5), await hold(host, "k0")
+        await late.send("go", True)
+        await pause(1)
+        assert (late.status, late.describe()["queued"]) == ("waiting", False)
+        await pause(50)
+        assert (first.status, late.describe()["queued"], begun()) == ("waiting", True, ["k0"])
+        await first.cancel()
+        await late
+        assert most_at_once() == {"k": 1}
 
 
-def test_the_runs_of_a_dead_agent_give_up_their_places():
-    async def scenario():
-        async with tenants() as cluster:
-            host = cluster.hosts["a"]
-            runs = [await hold(host, f"k{n}", agent) for n, agent in enumerate("bba")]
-            await runs[2].send("go", True)
-            await host.agents.stop("b")
-            await runs[2]
-            assert [run.status for run in runs] == ["failed", "failed", "done"]
-
-    run_scenario(scenario())
+async def test_the_runs_of_a_dead_agent_give_up_their_places():
+    async with tenants() as cluster:
+        host = cluster.hosts["a"]
+        runs = [await hold(host, f"k{n}", agent) for n, agent in enumerate("bba")]
+        await runs[2].send("go", True)
+        await host.agents.stop("b")
+        await runs[2]
+        assert [run.status for run in runs] == ["failed", "failed", "done"]
 
 
 async def kill_hosts(seed, hosts):
@@ -221,41 +206,35 @@ def test_an_admission_that_forgets_the_slots_in_use_is_noticed(monkeypatch):
         run_scenario(kill_hosts(0, 1))
 
 
-def test_a_new_leader_frees_the_slots_that_the_last_one_left(monkeypatch):
-    async def scenario():
-        async with tenants(1) as cluster:
-            first, _ = [await hold(cluster.hosts["a"], f"k{n}") for n in range(2)]
-            await pause(1)
-            with monkeypatch.context() as patch:
-                patch.setattr(Admissions, "on_applied", lambda _: None)
-                await first.send("go", True)
-                await first
-                await cluster.kill("a")
-            host = await cluster.restart("a")
-            host.agents.register(Tenant)
-            await pause(3)
-            await host.runs.get("k1").send("go", True)
-            await host.runs.get("k1")
-
-    run_scenario(scenario())
+async def test_a_new_leader_frees_the_slots_that_the_last_one_left(monkeypatch):
+    async with tenants(1) as cluster:
+        first, _ = [await hold(cluster.hosts["a"], f"k{n}") for n in range(2)]
+        await pause(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(Admissions, "on_applied", lambda _: None)
+            await first.send("go", True)
+            await first
+            await cluster.kill("a")
+        host = await cluster.restart("a")
+        host.agents.register(Tenant)
+        await pause(3)
+        await host.runs.get("k1").send("go", True)
+        await host.runs.get("k1")
 
 
-def test_a_stale_admission_changes_nothing():
-    async def scenario():
-        async with tenants(1) as cluster:
-            host = cluster.hosts["a"]
-            host.runtime.agents.parts.admissions.stop()
-            runs = [await hold(host, f"k{n}") for n in range(2)]
-            stale = concurrency_keys.admission(host.machine, "k", [])
-            assert [(await host.group.propose(stale, 1000, None))[2][1] for _ in "12"] == [1, 0]
-            for run in runs:
-                await run.send("go", True)
-                await run
-                await host.group.propose(
-                    concurrency_keys.admission(host.machine, "k", [run.id]), 1000, None
-                )
-
-    run_scenario(scenario())
+async def test_a_stale_admission_changes_nothing():
+    async with tenants(1) as cluster:
+        host = cluster.hosts["a"]
+        host.runtime.agents.parts.admissions.stop()
+        runs = [await hold(host, f"k{n}") for n in range(2)]
+        stale = concurrency_keys.admission(host.machine, "k", [])
+        assert [(await host.group.propose(stale, 1000, None))[2][1] for _ in "12"] == [1, 0]
+        for run in runs:
+            await run.send("go", True)
+            await run
+            await host.group.propose(
+                concurrency_keys.admission(host.machine, "k", [run.id]), 1000, None
+            )
 
 
 def test_invalid_keys_and_limits_are_refused(monkeypatch):

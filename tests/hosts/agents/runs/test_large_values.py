@@ -85,146 +85,122 @@ class Files(quorate.Agent):
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
-def test_a_run_keeps_its_values_until_it_expires(hosts, monkeypatch):
-    async def scenario():
-        async with VirtualCluster.local(hosts, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            run = await host.runs.start((await host.agents.start(Files, "one")).convert(blob(1)))
-            await run.send("go")
-            assert await run == [blob(1)[-8:], blob("make1"), blob("own1")[-8:]]
-            assert [step.value async for step in run.watch()] == [blob("make1"), blob("own1")]
-            shown = await run.timeline()
-            assert shown["args_cut"] and shown["answer_cut"] and len(repr(shown)) < 3000
-            assert shown["entries"][0]["value"] == "a large value of 1,050,005 bytes"
-            assert await uploads_left(cluster, 1) == {4}
-            monkeypatch.setattr(retention, "KEPT_S", 1)
-            assert await uploads_left(cluster, 70) == {0}
-
-    run_scenario(scenario())
+async def test_a_run_keeps_its_values_until_it_expires(hosts, monkeypatch):
+    async with VirtualCluster.local(hosts, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        run = await host.runs.start((await host.agents.start(Files, "one")).convert(blob(1)))
+        await run.send("go")
+        assert await run == [blob(1)[-8:], blob("make1"), blob("own1")[-8:]]
+        assert [step.value async for step in run.watch()] == [blob("make1"), blob("own1")]
+        shown = await run.timeline()
+        assert shown["args_cut"] and shown["answer_cut"] and len(repr(shown)) < 3000
+        assert shown["entries"][0]["value"] == "a large value of 1,050,005 bytes"
+        assert await uploads_left(cluster, 1) == {4}
+        monkeypatch.setattr(retention, "KEPT_S", 1)
+        assert await uploads_left(cluster, 70) == {0}
 
 
-def test_a_replay_after_a_kill_gets_the_same_values_and_a_retry_replaces_them():
-    async def scenario():
-        async with one_on_b(Files) as (cluster, agent):
-            run = await cluster.hosts["a"].runs.start(agent.convert(blob(1)))
-            await pause(3)
-            await cluster.kill("b")
-            await cluster.restart("b")
-            assert await uploads_left(cluster, 0) and CALLS == {"make": 1, "own": 1}
-            await run.send("go", "fail", retry=20)
-            with pytest.raises(KeyError):
-                await run
-            assert [blob("make1")] == UNDONE and CALLS == {"make": 1, "own": 1}
-            await run.retry("make")
-            await run.send("go")
-            assert await run == [blob(1)[-8:], blob("make2"), blob("own2")[-8:]]
-            assert await uploads_left(cluster) == {4}
-
-    run_scenario(scenario())
+async def test_a_replay_after_a_kill_gets_the_same_values_and_a_retry_replaces_them():
+    async with one_on_b(Files) as (cluster, agent):
+        run = await cluster.hosts["a"].runs.start(agent.convert(blob(1)))
+        await pause(3)
+        await cluster.kill("b")
+        await cluster.restart("b")
+        assert await uploads_left(cluster, 0) and CALLS == {"make": 1, "own": 1}
+        await run.send("go", "fail", retry=20)
+        with pytest.raises(KeyError):
+            await run
+        assert [blob("make1")] == UNDONE and CALLS == {"make": 1, "own": 1}
+        await run.retry("make")
+        await run.send("go")
+        assert await run == [blob(1)[-8:], blob("make2"), blob("own2")[-8:]]
+        assert await uploads_left(cluster) == {4}
 
 
-def test_a_host_that_is_killed_during_an_upload_leaves_no_chunks(monkeypatch):
-    async def scenario():
-        async with one_on_b(Files) as (cluster, agent):
-            send, sent = LargeValueTransfer._send, asyncio.Event()
+async def test_a_host_that_is_killed_during_an_upload_leaves_no_chunks(monkeypatch):
+    async with one_on_b(Files) as (cluster, agent):
+        send, sent = LargeValueTransfer._send, asyncio.Event()
 
-            async def send_and_hang(self, *args):
-                await send(self, *args)
-                sent.set()
-                await asyncio.Event().wait()
+        async def send_and_hang(self, *args):
+            await send(self, *args)
+            sent.set()
+            await asyncio.Event().wait()
 
-            monkeypatch.setattr(LargeValueTransfer, "_send", send_and_hang)
-            run = await cluster.hosts["a"].runs.start(agent.again(b"", 0))
-            await sent.wait()
-            await cluster.kill("b")
-            monkeypatch.setattr(LargeValueTransfer, "_send", send)
-            await cluster.restart("b")
-            assert await run == 0 and CALLS["make"] == 2
-            assert await uploads_left(cluster, 1) == {2}
-            assert await uploads_left(cluster, 50) == {1}
-
-    run_scenario(scenario())
+        monkeypatch.setattr(LargeValueTransfer, "_send", send_and_hang)
+        run = await cluster.hosts["a"].runs.start(agent.again(b"", 0))
+        await sent.wait()
+        await cluster.kill("b")
+        monkeypatch.setattr(LargeValueTransfer, "_send", send)
+        await cluster.restart("b")
+        assert await run == 0 and CALLS["make"] == 2
+        assert await uploads_left(cluster, 1) == {2}
+        assert await uploads_left(cluster, 50) == {1}
 
 
-def test_continue_as_new_keeps_only_the_last_generation():
-    async def scenario():
-        async with one_on_b(Files) as (cluster, agent):
-            assert await agent.again(blob(1), 1) == SIZE_BYTES + 1
-            assert await uploads_left(cluster) == {2}
-
-    run_scenario(scenario())
+async def test_continue_as_new_keeps_only_the_last_generation():
+    async with one_on_b(Files) as (cluster, agent):
+        assert await agent.again(blob(1), 1) == SIZE_BYTES + 1
+        assert await uploads_left(cluster) == {2}
 
 
-def test_the_limits_of_a_run(monkeypatch):
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            agent = await host.agents.start(Files, "one")
-            with pytest.raises(quorate.LimitExceeded, match="the limit is"):
-                await host.runs.start(agent.convert(bytes(LARGE_VALUE_BYTES_MAX)))
-            with pytest.raises(quorate.LimitExceeded, match=r"the limit is \d+: split it"):
-                await agent.sizes(LARGE_VALUE_BYTES_MAX)
-            assert await uploads_left(cluster, 0) == {0}
-            monkeypatch.setattr(journal, "LARGE_BYTES_MAX", 2_000_000)
-            with pytest.raises(quorate.LimitExceeded, match="'make/2': the large results"):
-                await agent.sizes(SIZE_BYTES, 990_000, SIZE_BYTES)
-
-    run_scenario(scenario())
+async def test_the_limits_of_a_run(monkeypatch):
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        agent = await host.agents.start(Files, "one")
+        with pytest.raises(quorate.LimitExceeded, match="the limit is"):
+            await host.runs.start(agent.convert(bytes(LARGE_VALUE_BYTES_MAX)))
+        with pytest.raises(quorate.LimitExceeded, match=r"the limit is \d+: split it"):
+            await agent.sizes(LARGE_VALUE_BYTES_MAX)
+        assert await uploads_left(cluster, 0) == {0}
+        monkeypatch.setattr(journal, "LARGE_BYTES_MAX", 2_000_000)
+        with pytest.raises(quorate.LimitExceeded, match="'make/2': the large results"):
+            await agent.sizes(SIZE_BYTES, 990_000, SIZE_BYTES)
 
 
-def test_strong_state_is_collected_when_it_is_replaced_and_when_its_agent_dies():
-    async def scenario():
-        async with one_on_b(Files) as (cluster, agent):
-            await agent.keep({"a": blob(1), "b": blob(2, 600_000), "c": blob(3, 600_000)})
-            with pytest.raises(KeyError):
-                await agent.keep({"a": blob(4)}, fail=True)
-            await cluster.kill("b")
-            await cluster.restart("b")
-            await pause(15)
-            assert await agent.read("a") == await agent.read("a", "local") == blob(1)
-            assert await agent.read("c") == blob(3, 600_000)
-            with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
-                await agent.keep({"d": bytes(2_000_000)})
-            await agent.append("a", b"!")
-            await agent.keep({"c": None})
-            assert await uploads_left(cluster) == {1}
-            assert await agent.read("a") == blob(1) + b"!"
-            await cluster.hosts["a"].agents.stop("one")
-            assert await uploads_left(cluster) == {0}
-
-    run_scenario(scenario())
+async def test_strong_state_is_collected_when_it_is_replaced_and_when_its_agent_dies():
+    async with one_on_b(Files) as (cluster, agent):
+        await agent.keep({"a": blob(1), "b": blob(2, 600_000), "c": blob(3, 600_000)})
+        with pytest.raises(KeyError):
+            await agent.keep({"a": blob(4)}, fail=True)
+        await cluster.kill("b")
+        await cluster.restart("b")
+        await pause(15)
+        assert await agent.read("a") == await agent.read("a", "local") == blob(1)
+        assert await agent.read("c") == blob(3, 600_000)
+        with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
+            await agent.keep({"d": bytes(2_000_000)})
+        await agent.append("a", b"!")
+        await agent.keep({"c": None})
+        assert await uploads_left(cluster) == {1}
+        assert await agent.read("a") == blob(1) + b"!"
+        await cluster.hosts["a"].agents.stop("one")
+        assert await uploads_left(cluster) == {0}
 
 
-def test_the_limits_of_a_turn(monkeypatch):
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            agent = await cluster.hosts["a"].agents.start(Files, "one")
-            monkeypatch.setattr(buffer, "LARGE_BYTES_MAX", 2_000_000)
-            with pytest.raises(quorate.LimitExceeded, match="bytes of large values"):
-                await agent.keep({"a": blob(1), "b": blob(2)})
-            monkeypatch.setattr(buffer, "LARGE_VALUE_BYTES_MAX", SIZE_BYTES)
-            with pytest.raises(quorate.LimitExceeded, match="the limit is"):
-                await agent.keep({"a": blob(1)})
-            assert await uploads_left(cluster, 0) == {0}
-
-    run_scenario(scenario())
+async def test_the_limits_of_a_turn(monkeypatch):
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        agent = await cluster.hosts["a"].agents.start(Files, "one")
+        monkeypatch.setattr(buffer, "LARGE_BYTES_MAX", 2_000_000)
+        with pytest.raises(quorate.LimitExceeded, match="bytes of large values"):
+            await agent.keep({"a": blob(1), "b": blob(2)})
+        monkeypatch.setattr(buffer, "LARGE_VALUE_BYTES_MAX", SIZE_BYTES)
+        with pytest.raises(quorate.LimitExceeded, match="the limit is"):
+            await agent.keep({"a": blob(1)})
+        assert await uploads_left(cluster, 0) == {0}
 
 
-def test_a_large_call_is_not_sent_to_a_host_of_an_earlier_release(monkeypatch):
-    async def scenario():
-        async with one_on_b(Files) as (_, agent):
-            data = bytes(envelope.ORDINARY_BODY_BYTES_MAX + 1)
-            assert await agent.echo(data) == data
-            await agent.keep({"a": bytes(2000)})
-            monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 2)
-            monkeypatch.setattr(CommandVersions, "may_use", lambda self, version: False)
-            monkeypatch.setattr(envelope, "ORDINARY_BODY_BYTES_MAX", 1000)
-            with pytest.raises(quorate.NotCommitted, match="earlier release"):
-                await agent.echo(bytes(2000))
-            with pytest.raises(quorate.LimitExceeded, match="until host 'a' is upgraded"):
-                await agent.read("a")
-
-    run_scenario(scenario())
+async def test_a_large_call_is_not_sent_to_a_host_of_an_earlier_release(monkeypatch):
+    async with one_on_b(Files) as (_, agent):
+        data = bytes(envelope.ORDINARY_BODY_BYTES_MAX + 1)
+        assert await agent.echo(data) == data
+        await agent.keep({"a": bytes(2000)})
+        monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 2)
+        monkeypatch.setattr(CommandVersions, "may_use", lambda self, version: False)
+        monkeypatch.setattr(envelope, "ORDINARY_BODY_BYTES_MAX", 1000)
+        with pytest.raises(quorate.NotCommitted, match="earlier release"):
+            await agent.echo(bytes(2000))
+        with pytest.raises(quorate.LimitExceeded, match="until host 'a' is upgraded"):
+            await agent.read("a")
 
 
 class Log(quorate.Agent):

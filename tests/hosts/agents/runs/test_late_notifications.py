@@ -35,7 +35,7 @@ def test_who_gave_an_agent_away_begins_no_step_and_passes_no_fence():
     run_scenario(scenario())
 
 
-def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():
+async def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():
     tries = []
 
     class Shy(quorate.Agent):
@@ -47,31 +47,25 @@ def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():
             tries.append(1)
             assert len(tries) > 1
 
-    async def scenario():
-        async with one_on_b(Shy) as (cluster, shy):
-            await shy.speak()
-            await pause(1)
-            assert len(tries) == 1
-            set_clocks(cluster, -600)
-            await pause(4)
-            assert len(tries) == 2
-
-    run_scenario(scenario())
+    async with one_on_b(Shy) as (cluster, shy):
+        await shy.speak()
+        await pause(1)
+        assert len(tries) == 1
+        set_clocks(cluster, -600)
+        await pause(4)
+        assert len(tries) == 2
 
 
-def test_a_sleep_lasts_as_said_when_the_clock_is_set_back():
+async def test_a_sleep_lasts_as_said_when_the_clock_is_set_back():
     class Sleeper(quorate.Agent):
         @quorate.durable
         async def nap(self):
             await quorate.sleep(5)
 
-    async def scenario():
-        async with one_on_b(Sleeper) as (cluster, sleeper):
-            nap = asyncio.ensure_future(await cluster.hosts["a"].runs.start(sleeper.nap()))
-            await pause(1)
-            set_clocks(cluster, -600)
-            await pause(3.5)
-            assert not nap.done()
-            await asyncio.wait_for(nap, 3)
-
-    run_scenario(scenario())
+    async with one_on_b(Sleeper) as (cluster, sleeper):
+        nap = asyncio.ensure_future(await cluster.hosts["a"].runs.start(sleeper.nap()))
+        await pause(1)
+        set_clocks(cluster, -600)
+        await pause(3.5)
+        assert not nap.done()
+        await asyncio.wait_for(nap, 3)

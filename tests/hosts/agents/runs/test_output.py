@@ -7,7 +7,6 @@ import pytest
 import quorate
 from quorate.hosts.agents.runs import output
 from tests.hosts.agents.runs.hosts import one_on_b, pause, standing
-from tests.scenarios import run_scenario
 
 
 class Teller(quorate.Agent):
@@ -35,41 +34,35 @@ class Teller(quorate.Agent):
     ("second", "voices", "takes_back"),
     [("abcdefghij", 1, False), ("abXYZ", 1, True), ("ab", 1, True), ("abXYZ", 3, True)],
 )
-def test_a_reader_ends_with_what_the_last_try_said(second, voices, takes_back):
-    async def scenario():
-        async with one_on_b(Teller) as (cluster, teller):
-            call, read = teller.options(request_id="s").story("abcdefghij", second, voices), []
-            async for piece in call:
-                read.append(piece)
-                if call.cursor == 5 * voices:
-                    await cluster.kill("b")
-            said = await call
-            assert said[0] == [f"0{word}" for word in second]
-            assert [[w for w in standing(read) if w[0] == str(n)] for n in range(voices)] == said
-            assert any(isinstance(piece, quorate.TakenBack) for piece in read) == takes_back
-            other = cluster.hosts["c"].agents.get("one")
-            for after in (0, 3, len(read)):
-                again = other.options(request_id="s", after=after).story("", "")
-                assert [piece async for piece in again] == read[after:]
-
-    run_scenario(scenario())
+async def test_a_reader_ends_with_what_the_last_try_said(second, voices, takes_back):
+    async with one_on_b(Teller) as (cluster, teller):
+        call, read = teller.options(request_id="s").story("abcdefghij", second, voices), []
+        async for piece in call:
+            read.append(piece)
+            if call.cursor == 5 * voices:
+                await cluster.kill("b")
+        said = await call
+        assert said[0] == [f"0{word}" for word in second]
+        assert [[w for w in standing(read) if w[0] == str(n)] for n in range(voices)] == said
+        assert any(isinstance(piece, quorate.TakenBack) for piece in read) == takes_back
+        other = cluster.hosts["c"].agents.get("one")
+        for after in (0, 3, len(read)):
+            again = other.options(request_id="s", after=after).story("", "")
+            assert [piece async for piece in again] == read[after:]
 
 
-def test_many_pieces_take_few_writes_and_too_many_are_refused(monkeypatch):
+async def test_many_pieces_take_few_writes_and_too_many_are_refused(monkeypatch):
     monkeypatch.setattr(output, "RUN_BYTES_MAX", 200_000)
 
-    async def scenario():
-        async with one_on_b(Teller) as (cluster, teller):
-            machine = cluster.hosts["a"].machine
-            before = machine.revision
-            assert [number async for number, _ in teller.flood(10_000, 1)] == list(range(10_000))
-            assert machine.revision - before < 20
-            call = teller.flood(5, 90_000)
-            with pytest.raises(quorate.LimitExceeded, match="limit of 200000 emitted bytes"):
-                async for _ in call:
-                    pass
-            assert call.cursor == 2
-            with pytest.raises(quorate.UsageError, match="only inside a quorate"):
-                await quorate.emit("x")
-
-    run_scenario(scenario())
+    async with one_on_b(Teller) as (cluster, teller):
+        machine = cluster.hosts["a"].machine
+        before = machine.revision
+        assert [number async for number, _ in teller.flood(10_000, 1)] == list(range(10_000))
+        assert machine.revision - before < 20
+        call = teller.flood(5, 90_000)
+        with pytest.raises(quorate.LimitExceeded, match="limit of 200000 emitted bytes"):
+            async for _ in call:
+                pass
+        assert call.cursor == 2
+        with pytest.raises(quorate.UsageError, match="only inside a quorate"):
+            await quorate.emit("x")

@@ -21,33 +21,27 @@ from tests.hosts.agents.runs.children_support import (
 from tests.hosts.agents.runs.hosts import pause
 
 
-def test_a_child_is_retried_although_its_id_is_a_prefix_of_a_finished_childs():
+async def test_a_child_is_retried_although_its_id_is_a_prefix_of_a_finished_childs():
     async def body(agent, worker):
         first = await HERE["runs"].start(worker.work("one"), request_id="item-1")
         await (await HERE["runs"].start(worker.work("ten"), request_id="item-10"))
         return await first
 
-    async def scenario():
-        FAILING["one"] = 1
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            await run.retry()
-            assert await run == "one"
-
-    run_scenario(scenario())
+    FAILING["one"] = 1
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        await run.retry()
+        assert await run == "one"
 
 
-def test_a_schedule_made_in_a_body_starts_its_agent():
+async def test_a_schedule_made_in_a_body_starts_its_agent():
     async def body(agent, worker):
         await HERE["runs"].schedule("often", worker.work("x"), every=5)
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await run
-            await pause(8)
-            assert "x" in EVENTS
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await run
+        await pause(8)
+        assert "x" in EVENTS
 
 
 @pytest.mark.parametrize("sent_after_s", [0.99, 1.0, 1.01])
@@ -103,50 +97,44 @@ def test_a_timeout_that_has_cancelled_a_child_is_not_taken_back():
     run_scenario(scenario())
 
 
-def test_a_replay_warns_about_a_finished_child_with_other_arguments():
+async def test_a_replay_warns_about_a_finished_child_with_other_arguments():
     labels = ["old"]
 
     async def body(agent, worker):
         await worker.work(labels[0])
         await quorate.sleep(10)
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await replay(host, 1)
-            assert (await run.timeline())["warning"] is None
-            labels[0] = "new"
-            await host.agents.move("parent", "b")
-            await run
-            assert "work#" in (await run.timeline())["warning"]
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await replay(host, 1)
+        assert (await run.timeline())["warning"] is None
+        labels[0] = "new"
+        await host.agents.move("parent", "b")
+        await run
+        assert "work#" in (await run.timeline())["warning"]
 
 
-def test_a_scheduled_run_from_before_links_continues(monkeypatch):
+async def test_a_scheduled_run_from_before_links_continues(monkeypatch):
     async def body(agent, worker):
         await worker.work("early")
         await quorate.step("between", note, "between")
         return await quorate.receive("go")
 
-    async def scenario():
-        for module in ("child_links", "local_runs", "schedules"):
-            target = f"quorate.hosts.agents.runs.{module}.LINKS_VERSION"
-            monkeypatch.setattr(target, 99)
-        async with family(body) as (_, host, _):
-            await host.runs.schedule("once", host.agents.get(Parent, "parent").play(), every=5)
-            await pause(8)
-            [run] = host.runs.list("once@*")
-            await host.runs.forget("once")
-            monkeypatch.undo()
-            await replay(host, 1)
-            await run.send("go", 1)
-            assert await run == 1
-            assert run.describe()["children"] == []
-
-    run_scenario(scenario())
+    for module in ("child_links", "local_runs", "schedules"):
+        target = f"quorate.hosts.agents.runs.{module}.LINKS_VERSION"
+        monkeypatch.setattr(target, 99)
+    async with family(body) as (_, host, _):
+        await host.runs.schedule("once", host.agents.get(Parent, "parent").play(), every=5)
+        await pause(8)
+        [run] = host.runs.list("once@*")
+        await host.runs.forget("once")
+        monkeypatch.undo()
+        await replay(host, 1)
+        await run.send("go", 1)
+        assert await run == 1
+        assert run.describe()["children"] == []
 
 
-def test_a_retry_does_not_repeat_a_child_whose_error_was_handled_after_a_step():
+async def test_a_retry_does_not_repeat_a_child_whose_error_was_handled_after_a_step():
     async def body(agent, worker):
         try:
             await started_in_step(agent, worker, "charge")
@@ -154,33 +142,27 @@ def test_a_retry_does_not_repeat_a_child_whose_error_was_handled_after_a_step():
             await quorate.step("fallback", note, "invoice")
         await quorate.step("later", note, "later")
 
-    async def scenario():
-        FAILING.update(charge=1, later=1)
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            await run.retry()
-            await run
-            await pause(3)
-            assert EVENTS == ["begin charge", "invoice", "later"]
-
-    run_scenario(scenario())
+    FAILING.update(charge=1, later=1)
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        await run.retry()
+        await run
+        await pause(3)
+        assert EVENTS == ["begin charge", "invoice", "later"]
 
 
-def test_an_ordinary_call_cannot_be_detached():
+async def test_an_ordinary_call_cannot_be_detached():
     async def body(agent, worker):
         return await worker.options(detached=True).hear("x")
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            with pytest.raises(quorate.UsageError, match="is for durable methods"):
-                await run
-            assert EVENTS == []
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        with pytest.raises(quorate.UsageError, match="is for durable methods"):
+            await run
+        assert EVENTS == []
 
 
 @pytest.mark.parametrize("kind", ["tell", "job"])
-def test_a_retry_sends_nothing_again_that_has_moved(kind):
+async def test_a_retry_sends_nothing_again_that_has_moved(kind):
     async def body(agent, worker):
         async def send(text):
             if kind == "job":
@@ -197,21 +179,18 @@ def test_a_retry_sends_nothing_again_that_has_moved(kind):
             await send(text)
         await quorate.sleep(10)
 
-    async def scenario():
-        FAILING.update(x=1)
-        async with family(body) as (_, host, run):
-            consumer = asyncio.create_task(host.queue("q").work(note))
-            assert await ended(run) == "failed"
-            await run.retry()
-            await replay(host)
-            await run
-            consumer.cancel()
-            assert sorted(EVENTS) == ["bye", "bye", "ok", "x"]
-
-    run_scenario(scenario())
+    FAILING.update(x=1)
+    async with family(body) as (_, host, run):
+        consumer = asyncio.create_task(host.queue("q").work(note))
+        assert await ended(run) == "failed"
+        await run.retry()
+        await replay(host)
+        await run
+        consumer.cancel()
+        assert sorted(EVENTS) == ["bye", "bye", "ok", "x"]
 
 
-def test_a_task_that_outlives_a_failed_body_starts_no_run():
+async def test_a_task_that_outlives_a_failed_body_starts_no_run():
     async def body(agent, worker):
         async def sibling():
             with suppress(asyncio.CancelledError):
@@ -220,24 +199,18 @@ def test_a_task_that_outlives_a_failed_body_starts_no_run():
 
         await asyncio.gather(sibling(), quorate.step("fail", note, "fail"))
 
-    async def scenario():
-        FAILING.update(fail=1)
-        async with family(body) as (_, _, run):
-            assert await ended(run) == "failed"
-            await pause(10)
-            assert EVENTS == []
-
-    run_scenario(scenario())
+    FAILING.update(fail=1)
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        await pause(10)
+        assert EVENTS == []
 
 
-def test_a_call_that_a_body_leaves_behind_as_it_returns_still_runs():
+async def test_a_call_that_a_body_leaves_behind_as_it_returns_still_runs():
     async def body(agent, worker):
         HERE["task"] = asyncio.ensure_future(worker.work("x"))
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await run
-            await pause(3)
-            assert EVENTS == ["begin x", "x"]
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await run
+        await pause(3)
+        assert EVENTS == ["begin x", "x"]

@@ -19,6 +19,8 @@ from quorate.hosts.agents.runs.rows import STEPS, step_key
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step, take_back
 
+pytestmark = pytest.mark.runner(run=play)
+
 # --- patched --------------------------------------------------------------------------------------
 
 
@@ -56,21 +58,18 @@ def test_a_step_that_has_just_started_keeps_its_branch(hosts, earlier_steps):
     play(scenario, hosts)
 
 
-def test_a_step_that_started_after_a_retry_keeps_its_branch():
+async def test_a_step_that_started_after_a_retry_keeps_its_branch(stage, /):
     async def failing(_):
         await step("reserve 0")
         raise ValueError
 
-    async def scenario(stage):
-        await stage.start(failing)
-        await stage.replay(checkout("", 1))
-        await stage.run.retry()
-        await pause(1)
-        await stage.replay(checkout("new", 1))
-        await stage.run
-        assert EFFECTS == ["reserve 0", "charge", "charge"]
-
-    play(scenario)
+    await stage.start(failing)
+    await stage.replay(checkout("", 1))
+    await stage.run.retry()
+    await pause(1)
+    await stage.replay(checkout("new", 1))
+    await stage.run
+    assert EFFECTS == ["reserve 0", "charge", "charge"]
 
 
 class Shop(quorate.Agent):
@@ -150,25 +149,22 @@ def test_a_deadline_that_had_passed_has_passed_in_the_replay(hosts, limit):
 
 @pytest.mark.parametrize("limit", LIMITS)
 @pytest.mark.parametrize("is_recorded", [True, False], ids=["recorded", "as faa06acc left it"])
-def test_no_step_starts_after_its_deadline(limit, is_recorded):
+async def test_no_step_starts_after_its_deadline(stage, /, limit, is_recorded):
     async def body(_):
         with contextlib.suppress(TimeoutError):
             await limit(step("late"), -1)
         await step("next")
         await quorate.receive("close")
 
-    async def scenario(stage):
-        await stage.start(body)
-        if not is_recorded:
-            assert "~timer 1" in stage.rows()
-            erase = commands.delete(step_key("r", "~timer 1"), STEPS)
-            await stage.run._group.propose(erase, 100, None)
-        await stage.replay()
-        await stage.run.send("close")
-        await stage.run
-        assert EFFECTS == ["next"]
-
-    play(scenario)
+    await stage.start(body)
+    if not is_recorded:
+        assert "~timer 1" in stage.rows()
+        erase = commands.delete(step_key("r", "~timer 1"), STEPS)
+        await stage.run._group.propose(erase, 100, None)
+    await stage.replay()
+    await stage.run.send("close")
+    await stage.run
+    assert EFFECTS == ["next"]
 
 
 @pytest.mark.parametrize("is_shadowed", [True, False], ids=["correct", "injected bug"])
@@ -299,18 +295,16 @@ def test_injected_bug_the_clock_decides_whether_a_replay_has_time_left(check, mo
         check()
 
 
-def test_polling_without_time_does_not_starve_a_step():
+@pytest.mark.runner(1, run=play)
+async def test_polling_without_time_does_not_starve_a_step(stage, /):
     async def body(_):
         task = asyncio.create_task(step("slow", 0.2))
         while not task.done():
             await asyncio.wait([task], timeout=0)
         return task.result()
 
-    async def scenario(stage):
-        await stage.start(body)
-        assert await stage.run == "slow"
-
-    play(scenario, 1)
+    await stage.start(body)
+    assert await stage.run == "slow"
 
 
 # --- unloading and real I/O -----------------------------------------------------------------------
@@ -318,36 +312,33 @@ def test_polling_without_time_does_not_starve_a_step():
 
 @pytest.mark.parametrize("limit", [under_timeout, asyncio.wait_for])
 @pytest.mark.parametrize("kind", ["semaphore", "event", "queue", "shield"])
-def test_a_run_that_waits_for_the_application_stays_in_memory(kind, limit):
-    async def scenario(stage):
-        semaphore, event, queue = asyncio.Semaphore(0), asyncio.Event(), asyncio.Queue()
-        future = asyncio.get_running_loop().create_future()
-        wait, wake = {
-            "semaphore": (semaphore.acquire, semaphore.release),
-            "event": (event.wait, event.set),
-            "queue": (queue.get, lambda: queue.put_nowait(1)),
-            "shield": (lambda: asyncio.shield(future), lambda: future.set_result(1)),
-        }[kind]
-        await stage.start(lambda _: limit(wait(), 86_400), wait_s=70)
-        wake()
-        await pause(1)
-        assert stage.run.status == "done"
-
-    play(scenario, 1)
+@pytest.mark.runner(1, run=play)
+async def test_a_run_that_waits_for_the_application_stays_in_memory(stage, /, kind, limit):
+    semaphore, event, queue = asyncio.Semaphore(0), asyncio.Event(), asyncio.Queue()
+    future = asyncio.get_running_loop().create_future()
+    wait, wake = {
+        "semaphore": (semaphore.acquire, semaphore.release),
+        "event": (event.wait, event.set),
+        "queue": (queue.get, lambda: queue.put_nowait(1)),
+        "shield": (lambda: asyncio.shield(future), lambda: future.set_result(1)),
+    }[kind]
+    await stage.start(lambda _: limit(wait(), 86_400), wait_s=70)
+    wake()
+    await pause(1)
+    assert stage.run.status == "done"
 
 
 @pytest.mark.parametrize("limit", [under_timeout, asyncio.wait_for])
-def test_a_run_that_waits_only_for_its_journal_is_unloaded(limit):
-    async def scenario(stage):
-        await stage.start(lambda _: limit(asyncio.shield(quorate.receive("go")), 86_400), wait_s=70)
-        assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
-
-    play(scenario, 1)
+@pytest.mark.runner(1, run=play)
+async def test_a_run_that_waits_only_for_its_journal_is_unloaded(stage, /, limit):
+    await stage.start(lambda _: limit(asyncio.shield(quorate.receive("go")), 86_400), wait_s=70)
+    assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
 
 
 @pytest.mark.parametrize("turns", range(5))
 @pytest.mark.parametrize("wrap", [lambda future: future, asyncio.gather, asyncio.shield])
-def test_replies_in_consecutive_turns_of_the_loop_do_not_suspend_a_run(turns, wrap):
+@pytest.mark.runner(1, run=play)
+async def test_replies_in_consecutive_turns_of_the_loop_do_not_suspend_a_run(stage, /, turns, wrap):
     async def body(_):
         loop = asyncio.get_running_loop()
         replies = [loop.create_future() for _ in "ab"]
@@ -365,17 +356,15 @@ def test_replies_in_consecutive_turns_of_the_loop_do_not_suspend_a_run(turns, wr
         await asyncio.gather(*map(one, "ab", replies))
         await quorate.receive("close")
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.replay()
-        await stage.run.send("close")
-        await stage.run
-        assert sorted(EFFECTS) == ["a", "b"]
-
-    play(scenario, 1)
+    await stage.start(body)
+    await stage.replay()
+    await stage.run.send("close")
+    await stage.run
+    assert sorted(EFFECTS) == ["a", "b"]
 
 
-def test_slow_io_behind_an_event_does_not_suspend_a_run():
+@pytest.mark.runner(1, run=play)
+async def test_slow_io_behind_an_event_does_not_suspend_a_run(stage, /):
     delays_s = iter([0.01, 30])
 
     async def body(_):
@@ -391,14 +380,11 @@ def test_slow_io_behind_an_event_does_not_suspend_a_run():
 
         await asyncio.gather(read(), other(), quorate.receive("close"))
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.replay()
-        await stage.run.send("close")
-        await stage.run
-        assert EFFECTS == ["read", "other"]
-
-    play(scenario, 1)
+    await stage.start(body)
+    await stage.replay()
+    await stage.run.send("close")
+    await stage.run
+    assert EFFECTS == ["read", "other"]
 
 
 # --- changed arguments ----------------------------------------------------------------------------
@@ -467,27 +453,24 @@ async def first_or_sleep(name, seconds):
     ids=["timeout=", "asyncio.timeout", "wait_for", "sleep"],
 )
 @pytest.mark.parametrize("fails", [False, True])
-def test_a_message_to_an_ending_run_is_received_or_refused(receive, fails):
+async def test_a_message_to_an_ending_run_is_received_or_refused(stage, /, receive, fails):
     async def body(_):
         with contextlib.suppress(*(() if fails else (TimeoutError,))):
             return await receive()
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=0)
-        outcomes = set()
-        for number in range(40):
-            run = await stage.host.runs.start(stage.agent.body())
-            await pause(0.98 + 0.002 * number)
-            try:
-                await run.send("item", number)
-            except quorate.Refused:
-                outcomes.add("refused")
-            else:
-                assert await run == number
-                outcomes.add("received")
-        assert outcomes == {"refused", "received"}
-
-    play(scenario)
+    await stage.start(body, wait_s=0)
+    outcomes = set()
+    for number in range(40):
+        run = await stage.host.runs.start(stage.agent.body())
+        await pause(0.98 + 0.002 * number)
+        try:
+            await run.send("item", number)
+        except quorate.Refused:
+            outcomes.add("refused")
+        else:
+            assert await run == number
+            outcomes.add("received")
+    assert outcomes == {"refused", "received"}
 
 
 def test_a_run_that_ends_without_its_message_logs_a_warning(caplog):
@@ -506,47 +489,41 @@ def test_a_run_that_ends_without_its_message_logs_a_warning(caplog):
     assert caplog.text.count("run 'r' is done, but has not received its messages ['item']") == 1
 
 
-def test_steady_messages_do_not_extend_an_overall_timeout():
+async def test_steady_messages_do_not_extend_an_overall_timeout(stage, /):
     async def body(_):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(2):
                 while True:
                     await quorate.receive("item")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=0)
-        with pytest.raises(quorate.Refused, match="not sent"):
-            async with asyncio.timeout(4):
-                for number in itertools.count():
-                    await stage.run.send("item", number)
-                    await pause(0.005)
-
-    play(scenario)
+    await stage.start(body, wait_s=0)
+    with pytest.raises(quorate.Refused, match="not sent"):
+        async with asyncio.timeout(4):
+            for number in itertools.count():
+                await stage.run.send("item", number)
+                await pause(0.005)
 
 
-def test_a_run_that_is_being_undone_refuses_messages_until_it_is_retried():
+async def test_a_run_that_is_being_undone_refuses_messages_until_it_is_retried(stage, /):
     async def body(_):
         await step("reserve", undo=lambda _: pause(5))
         return await quorate.receive("item", timeout=1)
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=3)
-        with pytest.raises(quorate.Refused, match="is ending"):
-            await stage.run.send("item", 1)
-        with pytest.raises(quorate.Timeout):
-            await stage.run
-        await stage.run.retry()
-        await stage.run.send("item", 2)
-        assert await stage.run == 2
-
-    play(scenario)
+    await stage.start(body, wait_s=3)
+    with pytest.raises(quorate.Refused, match="is ending"):
+        await stage.run.send("item", 1)
+    with pytest.raises(quorate.Timeout):
+        await stage.run
+    await stage.run.retry()
+    await stage.run.send("item", 2)
+    assert await stage.run == 2
 
 
 # --- replay after a retry -------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("replayed_io_s", [3, 20])
-def test_a_retried_run_replays_steps_that_follow_an_event(replayed_io_s):
+async def test_a_retried_run_replays_steps_that_follow_an_event(stage, /, replayed_io_s):
     """In 20 s the replay stops waiting for the first step, and must still hand over the others."""
     io_s = [3, 3, replayed_io_s]
 
@@ -561,13 +538,10 @@ def test_a_retried_run_replays_steps_that_follow_an_event(replayed_io_s):
             raise ConnectionError("first attempt")
         return await quorate.receive("go")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=5)
-        await stage.run.retry()
-        await pause(5)
-        await stage.replay()
-        await stage.run.send("go", "gone")
-        assert await stage.run == "gone"
-        assert EFFECTS == ["check", "reserve", "undo reserve", "reserve"]
-
-    play(scenario)
+    await stage.start(body, wait_s=5)
+    await stage.run.retry()
+    await pause(5)
+    await stage.replay()
+    await stage.run.send("go", "gone")
+    assert await stage.run == "gone"
+    assert EFFECTS == ["check", "reserve", "undo reserve", "reserve"]

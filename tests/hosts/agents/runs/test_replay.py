@@ -9,6 +9,8 @@ from quorate.hosts.agents.runs import executor
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, do, play, real_io, step
 
+pytestmark = pytest.mark.runner(run=play)
+
 
 async def first_of(**racers):
     tasks = {name: asyncio.ensure_future(work) for name, work in racers.items()}
@@ -34,7 +36,7 @@ def test_a_deadline_that_won_wins_again(hosts, sleep):
     play(scenario, hosts)
 
 
-def test_sets_of_tasks_have_the_same_order_in_each_execution():
+async def test_sets_of_tasks_have_the_same_order_in_each_execution(stage, /):
     orders = []
 
     async def body(_):
@@ -42,13 +44,10 @@ def test_sets_of_tasks_have_the_same_order_in_each_execution():
         orders.append([task.result() for task in done])
         await quorate.receive("end")
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.replay()
-        await stage.replay()
-        assert len(orders) == 3 and orders[0] == orders[1] == orders[2]
-
-    play(scenario)
+    await stage.start(body)
+    await stage.replay()
+    await stage.replay()
+    assert len(orders) == 3 and orders[0] == orders[1] == orders[2]
 
 
 def test_a_receive_that_real_io_cancels_leaves_its_message():
@@ -71,43 +70,37 @@ def test_a_receive_that_real_io_cancels_leaves_its_message():
     play(scenario)
 
 
-def test_a_run_out_of_memory_keeps_its_asyncio_timers():
+async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /):
     async def body(_):
         began = await quorate.step("began", asyncio.get_running_loop().time)
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(quorate.receive("never"), 100)
         return began
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=50)
-        assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
-        await stage.replay(wait_s=48)
-        assert stage.run.status == "waiting"
-        await asyncio.wait_for(stage.run, 4)
-
-    play(scenario)
+    await stage.start(body, wait_s=50)
+    assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
+    await stage.replay(wait_s=48)
+    assert stage.run.status == "waiting"
+    await asyncio.wait_for(stage.run, 4)
 
 
-def test_messages_do_not_end_a_delay():
+async def test_messages_do_not_end_a_delay(stage, /):
     async def body(_):
         await step("first")
         return [await quorate.receive("n") for _ in range(30)]
 
-    async def scenario(stage):
-        await stage.start(body, delay=40)
-        await asyncio.gather(*(stage.run.send("n", number) for number in range(29)))
-        await stage.replay(wait_s=30)
-        assert (stage.run.status, EFFECTS) == ("waiting", [])
-        await pause(60)
-        assert (stage.run.status, EFFECTS) == ("waiting", ["first"])
-        await stage.run.send("n", 29)
-        assert sorted(await stage.run) == list(range(30))
-
-    play(scenario)
+    await stage.start(body, delay=40)
+    await asyncio.gather(*(stage.run.send("n", number) for number in range(29)))
+    await stage.replay(wait_s=30)
+    assert (stage.run.status, EFFECTS) == ("waiting", [])
+    await pause(60)
+    assert (stage.run.status, EFFECTS) == ("waiting", ["first"])
+    await stage.run.send("n", 29)
+    assert sorted(await stage.run) == list(range(30))
 
 
 @pytest.mark.parametrize("replay_s", [0.01, 40])
-def test_real_io_between_steps_may_take_another_time(replay_s):
+async def test_real_io_between_steps_may_take_another_time(stage, /, replay_s):
     takes = {"a": 0.5, "b": 0.1}
 
     async def body(_):
@@ -121,21 +114,18 @@ def test_real_io_between_steps_may_take_another_time(replay_s):
         await quorate.receive("end")
         return got
 
-    async def scenario(stage):
-        await stage.start(body)
-        for name, value in (("n", 1), ("n", 2)):
-            await stage.run.send(name, value)
-        await pause(1)
-        takes.update(a=0.05, b=replay_s)
-        await stage.replay()
-        await stage.run.send("end")
-        assert (await stage.run, EFFECTS) == ([2, 1], ["b1", "a1"])
-
-    play(scenario)
+    await stage.start(body)
+    for name, value in (("n", 1), ("n", 2)):
+        await stage.run.send(name, value)
+    await pause(1)
+    takes.update(a=0.05, b=replay_s)
+    await stage.replay()
+    await stage.run.send("end")
+    assert (await stage.run, EFFECTS) == ([2, 1], ["b1", "a1"])
 
 
 @pytest.mark.parametrize("rounds", [0, 20])
-def test_polling_may_need_another_number_of_rounds(rounds):
+async def test_polling_may_need_another_number_of_rounds(stage, /, rounds):
     left = [5]
 
     async def body(_):
@@ -146,33 +136,27 @@ def test_polling_may_need_another_number_of_rounds(rounds):
         await step("ready")
         return await quorate.receive("end")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=5)
-        left[0] = rounds
-        await stage.replay()
-        await stage.run.send("end", 7)
-        assert (await stage.run, EFFECTS) == (7, ["ready"])
-
-    play(scenario)
+    await stage.start(body, wait_s=5)
+    left[0] = rounds
+    await stage.replay()
+    await stage.run.send("end", 7)
+    assert (await stage.run, EFFECTS) == (7, ["ready"])
 
 
-def test_a_timeout_around_real_io_has_its_full_time_on_replay():
+async def test_a_timeout_around_real_io_has_its_full_time_on_replay(stage, /):
     async def body(_):
         async with asyncio.timeout(5):
             await real_io(3)
         return await quorate.receive("end")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=20)
-        await stage.replay(wait_s=10)
-        await stage.run.send("end", 7)
-        assert await stage.run == 7
-
-    play(scenario)
+    await stage.start(body, wait_s=20)
+    await stage.replay(wait_s=10)
+    await stage.run.send("end", 7)
+    assert await stage.run == 7
 
 
 @pytest.mark.parametrize("then", ["other step", "same step", "no step"])
-def test_a_race_between_real_io_that_ends_otherwise_suspends_the_run(then):
+async def test_a_race_between_real_io_that_ends_otherwise_suspends_the_run(stage, /, then):
     takes = {"ship": 0.5, "refund": 0.1}
 
     async def body(_):
@@ -182,19 +166,16 @@ def test_a_race_between_real_io_that_ends_otherwise_suspends_the_run(then):
         await quorate.receive("close")
         return await step(f"finally {way}")
 
-    async def scenario(stage):
-        await stage.start(body)
-        takes.update(ship=0.1, refund=0.5)
-        await stage.replay()
-        await stage.run.send("close")
-        with pytest.raises(quorate.StepsChanged, match="order of real I/O is not recorded"):
-            await stage.run
-        assert (stage.run.status, EFFECTS) == ("suspended", ["tell"])
-        takes.update(ship=0.5, refund=0.1)
-        assert await stage.run == "finally refund"
-        await pause(0.5)  # the body does not cancel the loser of its race
-
-    play(scenario)
+    await stage.start(body)
+    takes.update(ship=0.1, refund=0.5)
+    await stage.replay()
+    await stage.run.send("close")
+    with pytest.raises(quorate.StepsChanged, match="order of real I/O is not recorded"):
+        await stage.run
+    assert (stage.run.status, EFFECTS) == ("suspended", ["tell"])
+    takes.update(ship=0.5, refund=0.1)
+    assert await stage.run == "finally refund"
+    await pause(0.5)  # the body does not cancel the loser of its race
 
 
 def test_a_semaphore_that_runs_share_may_delay_a_replay():
@@ -293,7 +274,7 @@ def test_a_timeout_without_a_row_cuts_its_step_off_again(why, monkeypatch):
 
 
 @pytest.mark.parametrize("decides", [False, True])
-def test_the_order_of_real_io_matters_only_if_a_step_shows_it(decides):
+async def test_the_order_of_real_io_matters_only_if_a_step_shows_it(stage, /, decides):
     takes = {"a": 0.1, "b": 0.5}
 
     async def body(_):
@@ -308,10 +289,7 @@ def test_the_order_of_real_io_matters_only_if_a_step_shows_it(decides):
         await quorate.step("tell", do, arrived[0] if decides else min(arrived))
         await quorate.receive("end")
 
-    async def scenario(stage):
-        await stage.start(body)
-        takes.update(a=0.5, b=0.1)
-        await stage.replay()
-        assert stage.run.status == ("suspended" if decides else "running")
-
-    play(scenario)
+    await stage.start(body)
+    takes.update(a=0.5, b=0.1)
+    await stage.replay()
+    assert stage.run.status == ("suspended" if decides else "running")

@@ -43,46 +43,40 @@ def seconds_between(runs):
     return [times[at + 1] - times[at] for at in range(len(times) - 1)]
 
 
-def test_each_time_starts_one_run_while_hosts_die_and_say_it_again():
-    async def scenario():
-        async with one_on_b(Clerk) as (cluster, _):
-            for name in "abc":
-                host = cluster.hosts[name]
-                await host.runs.schedule("tick", host.agents.get("one").work(), every=3, retry=5)
-                await pause(2)
-                await cluster.kill(name)
-                await pause(5)
-                await cluster.restart(name)
-                cluster.hosts[name].agents.register(Clerk)
-            runs = cluster.hosts["a"].runs
-            (tick,) = await runs.schedules()
-            assert (tick.name, tick.agent, tick.every) == ("tick", "one", 3)
-            await runs.forget("tick")
-            started = await runs.list("tick@*")
-            assert len(started) >= 6 and set(seconds_between(started)) == {3}
-            assert {await run for run in started} == {0}
-            await pause(7)
-            assert len(await runs.list()) == len(started) and not await runs.schedules()
-
-    run_scenario(scenario())
-
-
-def test_missed_times_are_one_run_and_overlap_can_be_refused():
-    async def scenario():
-        async with one_on_b(Clerk) as (cluster, clerk):
-            runs = cluster.hosts["a"].runs
-            await runs.schedule("slow", clerk.work(3), every=2, overlap=False)
-            await pause(11)
-            assert seconds_between(await runs.list("slow@*")) == [4, 4]
-            await runs.schedule("missed", clerk.work(), every=5)
-            for name in "bc":
-                await cluster.kill(name)
-            await pause(20.5)
-            await cluster.restart("b")
+async def test_each_time_starts_one_run_while_hosts_die_and_say_it_again():
+    async with one_on_b(Clerk) as (cluster, _):
+        for name in "abc":
+            host = cluster.hosts[name]
+            await host.runs.schedule("tick", host.agents.get("one").work(), every=3, retry=5)
             await pause(2)
-            assert len(await runs.list("missed@*")) == 1
+            await cluster.kill(name)
+            await pause(5)
+            await cluster.restart(name)
+            cluster.hosts[name].agents.register(Clerk)
+        runs = cluster.hosts["a"].runs
+        (tick,) = await runs.schedules()
+        assert (tick.name, tick.agent, tick.every) == ("tick", "one", 3)
+        await runs.forget("tick")
+        started = await runs.list("tick@*")
+        assert len(started) >= 6 and set(seconds_between(started)) == {3}
+        assert {await run for run in started} == {0}
+        await pause(7)
+        assert len(await runs.list()) == len(started) and not await runs.schedules()
 
-    run_scenario(scenario())
+
+async def test_missed_times_are_one_run_and_overlap_can_be_refused():
+    async with one_on_b(Clerk) as (cluster, clerk):
+        runs = cluster.hosts["a"].runs
+        await runs.schedule("slow", clerk.work(3), every=2, overlap=False)
+        await pause(11)
+        assert seconds_between(await runs.list("slow@*")) == [4, 4]
+        await runs.schedule("missed", clerk.work(), every=5)
+        for name in "bc":
+            await cluster.kill(name)
+        await pause(20.5)
+        await cluster.restart("b")
+        await pause(2)
+        assert len(await runs.list("missed@*")) == 1
 
 
 @pytest.mark.parametrize("is_injected", [False, True], ids=["keys", "injected bug: no keys"])
@@ -135,59 +129,50 @@ def test_a_retry_is_refused_while_a_run_from_before_the_switch_is_open():
 
 
 @pytest.mark.parametrize("forgets", [False, True])
-def test_a_switch_to_no_overlap_waits_for_all_open_runs(forgets):
-    async def scenario():
-        async with one_on_b(Clerk) as (cluster, clerk):
-            runs = cluster.hosts["a"].runs
-            await runs.start(clerk.work(100), request_id="tick@1999-01-01T00:00:00Z")
-            await runs.schedule("tick", clerk.work(12), every=2)
-            await pause(3)
-            await runs.schedule("tick", clerk.work(), every=2)  # the last run is not the open one
-            await pause(2)
-            if forgets:
-                await runs.forget("tick")
-            await runs.schedule("tick", clerk.work(), every=2, overlap=False)
-            await pause(8)
-            assert [run.status for run in await runs.list("tick@2*")].count("done") == 1
-            await pause(5)
-            assert len(await runs.list("tick@2*")) > 2
-
-    run_scenario(scenario())
+async def test_a_switch_to_no_overlap_waits_for_all_open_runs(forgets):
+    async with one_on_b(Clerk) as (cluster, clerk):
+        runs = cluster.hosts["a"].runs
+        await runs.start(clerk.work(100), request_id="tick@1999-01-01T00:00:00Z")
+        await runs.schedule("tick", clerk.work(12), every=2)
+        await pause(3)
+        await runs.schedule("tick", clerk.work(), every=2)  # the last run is not the open one
+        await pause(2)
+        if forgets:
+            await runs.forget("tick")
+        await runs.schedule("tick", clerk.work(), every=2, overlap=False)
+        await pause(8)
+        assert [run.status for run in await runs.list("tick@2*")].count("done") == 1
+        await pause(5)
+        assert len(await runs.list("tick@2*")) > 2
 
 
-def test_a_paused_schedule_skips_its_times_and_shows_them():
-    async def scenario():
-        async with one_on_b(Clerk) as (cluster, clerk):
-            runs, other = cluster.hosts["a"].runs, cluster.hosts["c"].runs
-            with pytest.raises(quorate.NotFound, match="no schedule 'tick'"):
-                await runs.pause_schedule("tick")
-            await runs.schedule("tick", clerk.work(3), every=2, overlap=False)
-            await other.pause_schedule("tick")
-            await pause(3)
-            await runs.schedule("tick", clerk.work(3), every=2, overlap=False)
-            await pause(2)
-            (tick,) = await runs.schedules()
-            assert (len(tick), tick.paused, tick.skipped, tick.last) == (7, True, 2, "")
-            assert tick.last_skipped == pytest.approx(tick.next - 2, abs=0.1)
-            await other.resume_schedule("tick")
-            await pause(0.5)
-            assert not await runs.list()
-            await pause(3.5)
-            (tick,) = await runs.schedules()
-            assert (tick.paused, tick.skipped, len(await runs.list())) == (False, 3, 1)
-
-    run_scenario(scenario())
+async def test_a_paused_schedule_skips_its_times_and_shows_them():
+    async with one_on_b(Clerk) as (cluster, clerk):
+        runs, other = cluster.hosts["a"].runs, cluster.hosts["c"].runs
+        with pytest.raises(quorate.NotFound, match="no schedule 'tick'"):
+            await runs.pause_schedule("tick")
+        await runs.schedule("tick", clerk.work(3), every=2, overlap=False)
+        await other.pause_schedule("tick")
+        await pause(3)
+        await runs.schedule("tick", clerk.work(3), every=2, overlap=False)
+        await pause(2)
+        (tick,) = await runs.schedules()
+        assert (len(tick), tick.paused, tick.skipped, tick.last) == (7, True, 2, "")
+        assert tick.last_skipped == pytest.approx(tick.next - 2, abs=0.1)
+        await other.resume_schedule("tick")
+        await pause(0.5)
+        assert not await runs.list()
+        await pause(3.5)
+        (tick,) = await runs.schedules()
+        assert (tick.paused, tick.skipped, len(await runs.list())) == (False, 3, 1)
 
 
-def test_a_pause_is_refused_until_all_members_support_it():
-    async def scenario():
-        async with VirtualCluster.local(1, command_version_max=8) as cluster:
-            host = cluster.hosts["a"]
-            clerk = await host.agents.start(Clerk, "one")
-            await host.runs.schedule("tick", clerk.work(), every=2, overlap=False)
-            with pytest.raises(quorate.NotCommitted, match="pausing a schedule"):
-                await host.runs.pause_schedule("tick")
-            await pause(3)
-            assert [run.describe()["key"] for run in await host.runs.list()] == [None]
-
-    run_scenario(scenario())
+async def test_a_pause_is_refused_until_all_members_support_it():
+    async with VirtualCluster.local(1, command_version_max=8) as cluster:
+        host = cluster.hosts["a"]
+        clerk = await host.agents.start(Clerk, "one")
+        await host.runs.schedule("tick", clerk.work(), every=2, overlap=False)
+        with pytest.raises(quorate.NotCommitted, match="pausing a schedule"):
+            await host.runs.pause_schedule("tick")
+        await pause(3)
+        assert [run.describe()["key"] for run in await host.runs.list()] == [None]

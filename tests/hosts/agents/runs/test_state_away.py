@@ -5,7 +5,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.hosts.agents.runs.hosts import one_on_b, pause
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
 class Reader(quorate.Agent):
@@ -23,32 +23,26 @@ class Reader(quorate.Agent):
         raise quorate.NotCommitted("of something else")
 
 
-def test_a_step_waits_for_the_owners_of_its_state():
-    async def scenario():
-        async with VirtualCluster.local(5, **{**FAST, "agent_lease_s": 30}) as cluster:
-            for host in cluster.hosts.values():
-                host.agents.register(Reader)
-                await host.agents.ready()
-            host = cluster.hosts["a"]
-            readers = [  # the state of one in ten is on c, d and e
-                await host.agents.start(Reader, f"r{n}", hints={"host": "a"}) for n in range(40)
-            ]
-            runs = [await host.runs.start(reader.work("count")) for reader in readers]
-            await pause(0.2)
-            for owner in "cde":
-                await cluster.kill(owner)
-            await pause(2)
-            for owner in "cde":
-                await cluster.restart(owner)
-            assert [await run for run in runs] == [1] * 40
-
-    run_scenario(scenario())
+async def test_a_step_waits_for_the_owners_of_its_state():
+    async with VirtualCluster.local(5, **{**FAST, "agent_lease_s": 30}) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Reader)
+            await host.agents.ready()
+        host = cluster.hosts["a"]
+        readers = [  # the state of one in ten is on c, d and e
+            await host.agents.start(Reader, f"r{n}", hints={"host": "a"}) for n in range(40)
+        ]
+        runs = [await host.runs.start(reader.work("count")) for reader in readers]
+        await pause(0.2)
+        for owner in "cde":
+            await cluster.kill(owner)
+        await pause(2)
+        for owner in "cde":
+            await cluster.restart(owner)
+        assert [await run for run in runs] == [1] * 40
 
 
-def test_what_else_is_unavailable_fails_the_step():
-    async def scenario():
-        async with one_on_b(Reader) as (_, reader):
-            with pytest.raises(quorate.NotCommitted, match="of something else"):
-                await reader.work("refuse")
-
-    run_scenario(scenario())
+async def test_what_else_is_unavailable_fails_the_step():
+    async with one_on_b(Reader) as (_, reader):
+        with pytest.raises(quorate.NotCommitted, match="of something else"):
+            await reader.work("refuse")

@@ -15,6 +15,8 @@ from quorate.hosts.agents.runs.waits import Wait, Waits
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import CODE, fail, play, step
 
+pytestmark = pytest.mark.runner(1, run=play)
+
 ITEMS = 200
 
 
@@ -66,34 +68,28 @@ def test_runs_that_wait_do_no_work(work, hosts):
     play(scenario, hosts)
 
 
-def test_many_waits_of_one_run_are_not_all_visited_when_one_ends(work):
+async def test_many_waits_of_one_run_are_not_all_visited_when_one_ends(stage, /, work):
     async def body(_):
         await asyncio.gather(*(quorate.sleep(1 + number / 20) for number in range(ITEMS)))
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.run
-        assert work["left_s"] < 5 * ITEMS
-
-    play(scenario, 1)
+    await stage.start(body)
+    await stage.run
+    assert work["left_s"] < 5 * ITEMS
 
 
 @pytest.mark.parametrize("at_once", [False, True])
-def test_a_message_does_not_reread_the_earlier_ones(work, at_once):
+async def test_a_message_does_not_reread_the_earlier_ones(stage, /, work, at_once):
     async def body(_):
         receives = (quorate.receive("number") for _ in range(ITEMS))
         return await asyncio.gather(*receives) if at_once else [await one for one in receives]
 
-    async def scenario(stage):
-        await stage.start(body)
-        for number in range(ITEMS):
-            await stage.run.send("number", number)
-            await pause(0.02)
-        assert await stage.run == list(range(ITEMS))
-        assert work[MAIL] < 3 * ITEMS
-        assert work["left_s"] < 3 * ITEMS
-
-    play(scenario, 1)
+    await stage.start(body)
+    for number in range(ITEMS):
+        await stage.run.send("number", number)
+        await pause(0.02)
+    assert await stage.run == list(range(ITEMS))
+    assert work[MAIL] < 3 * ITEMS
+    assert work["left_s"] < 3 * ITEMS
 
 
 def test_the_limit_of_messages_is_exact_in_each_generation(monkeypatch):
@@ -117,24 +113,21 @@ def test_the_limit_of_messages_is_exact_in_each_generation(monkeypatch):
     play(scenario)
 
 
-def test_a_slow_reader_and_describe_do_not_reread_the_journal_for_each_step(work):
+async def test_a_slow_reader_and_describe_do_not_reread_the_journal_for_each_step(stage, /, work):
     async def body(_):
         for number in range(ITEMS):
             await step(f"{'sé'[number % 2]}{number}", 0.05)
         await quorate.sleep(0.1)
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=0)
-        seen = []
-        async for progress in stage.run.watch():
-            seen.append(progress.step[1:])
-            await stage.host.kv.put("other", len(seen))
-            assert stage.run.describe()["steps"] >= len(seen)
-        assert seen == [str(number) for number in range(ITEMS)]
-        assert stage.run.describe()["steps"] == ITEMS
-        assert work[STEPS] < 5 * ITEMS
-
-    play(scenario, 1)
+    await stage.start(body, wait_s=0)
+    seen = []
+    async for progress in stage.run.watch():
+        seen.append(progress.step[1:])
+        await stage.host.kv.put("other", len(seen))
+        assert stage.run.describe()["steps"] >= len(seen)
+    assert seen == [str(number) for number in range(ITEMS)]
+    assert stage.run.describe()["steps"] == ITEMS
+    assert work[STEPS] < 5 * ITEMS
 
 
 def test_a_run_that_wakes_regularly_is_not_replayed_for_each_result(work, monkeypatch):

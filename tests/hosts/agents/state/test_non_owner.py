@@ -98,23 +98,20 @@ def test_an_append_that_does_not_fetch_the_strands_is_caught(monkeypatch):
     assert run_scenario(after_move()) == {**EXPECTED, "read": [3], "rebuild": 3, "version": 1}
 
 
-def test_a_turn_that_writes_sees_earlier_turns_after_a_failover():
-    async def scenario():
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            await started(cluster)
-            agents = cluster.hosts["a"].agents
-            keepers = {f"k{n}": await agents.start(Keeper, f"k{n}") for n in range(8)}
-            for name, keeper in keepers.items():
-                await agents.move(name, "e")
-                await keeper.fill()
-            await cluster.kill("e")
-            on_non_owners = 0
-            for name, keeper in keepers.items():
-                assert await keeper.options(timeout=30, retry=5).write_and_read() == EXPECTED
-                on_non_owners += (await agents.whereis(name)).host not in await keeper.owners()
-            assert on_non_owners
-
-    run_scenario(scenario())
+async def test_a_turn_that_writes_sees_earlier_turns_after_a_failover():
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        await started(cluster)
+        agents = cluster.hosts["a"].agents
+        keepers = {f"k{n}": await agents.start(Keeper, f"k{n}") for n in range(8)}
+        for name, keeper in keepers.items():
+            await agents.move(name, "e")
+            await keeper.fill()
+        await cluster.kill("e")
+        on_non_owners = 0
+        for name, keeper in keepers.items():
+            assert await keeper.options(timeout=30, retry=5).write_and_read() == EXPECTED
+            on_non_owners += (await agents.whereis(name)).host not in await keeper.owners()
+        assert on_non_owners
 
 
 async def with_a_stale_owner(stale):

@@ -137,14 +137,12 @@ async def elsewhere(agent: Agent, world: World, rng: random.Random) -> Agent:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_turns_at_random_are_what_a_dictionary_would_hold(world: World, seed: int) -> None:
-    async def scenario() -> None:
-        rng = random.Random(seed)
-        agent, model = await world.agent(rng.choice("abc")), Model()
-        for number in range(1, 60):
-            model, died = await one_turn(agent, model, rng, number)
-            if died or rng.random() < 0.25:
-                agent = await elsewhere(agent, world, rng)
-            await look(agent, model)
-
-    world.run(scenario())
+@pytest.mark.runner(fixture="world")
+async def test_turns_at_random_are_what_a_dictionary_would_hold(world: World, seed: int) -> None:
+    rng = random.Random(seed)
+    agent, model = await world.agent(rng.choice("abc")), Model()
+    for number in range(1, 60):
+        model, died = await one_turn(agent, model, rng, number)
+        if died or rng.random() < 0.25:
+            agent = await elsewhere(agent, world, rng)
+        await look(agent, model)

@@ -11,7 +11,7 @@ from quorate.core.errors import AgentError, QuorateError, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.model.hooks import shared
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
 class Cart(Agent):
@@ -88,42 +88,39 @@ def kept(host: Host) -> list[str]:
     return strong + local
 
 
-def test_an_agent_keeps_its_state_wherever_it_is() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            await begin(cluster)
-            a = cluster.hosts["a"]
-            cart: Any = await a.agents.start(Cart, name="cart/1")
-            for number in (1, 2, 3):
-                await cart.add(number)
-            for method in (cart.fail, cart.meddle):
-                try:
-                    await method()
-                except (AgentError, UsageError):
-                    continue
-                raise AssertionError("it raises")
-            assert await cart.look() == after(1, 2, 3)
-            where, _, calls = await cart.place()
-            assert calls == 3
-            to = next(host for host in "abc" if host != where)
-            await a.agents.move("cart/1", to)
-            assert await cart.look() == after(1, 2, 3)
-            assert (await cart.place())[0] == to and (await cart.place())[2] == 3
-            await cart.add(4)
-            states = cluster.hosts[to].runtime.agents.parts.states
-            while states.shared.open_here:  # noqa: ASYNC110 - passivated: nobody called for a while
+async def test_an_agent_keeps_its_state_wherever_it_is() -> None:
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        await begin(cluster)
+        a = cluster.hosts["a"]
+        cart: Any = await a.agents.start(Cart, name="cart/1")
+        for number in (1, 2, 3):
+            await cart.add(number)
+        for method in (cart.fail, cart.meddle):
+            try:
+                await method()
+            except (AgentError, UsageError):
+                continue
+            raise AssertionError("it raises")
+        assert await cart.look() == after(1, 2, 3)
+        where, _, calls = await cart.place()
+        assert calls == 3
+        to = next(host for host in "abc" if host != where)
+        await a.agents.move("cart/1", to)
+        assert await cart.look() == after(1, 2, 3)
+        assert (await cart.place())[0] == to and (await cart.place())[2] == 3
+        await cart.add(4)
+        states = cluster.hosts[to].runtime.agents.parts.states
+        while states.shared.open_here:  # noqa: ASYNC110 - passivated: nobody called for a while
+            await asyncio.sleep(0)
+        await cart.add(5)
+        assert await cart.look() == after(1, 2, 3, 4, 5)
+        survivor = next(host for host in cluster.hosts.values() if host.id != to)
+        await cluster.kill(to)
+        again: Any = survivor.agents.get("cart/1")
+        assert await insist(again.look) == after(1, 2, 3, 4, 5)
+        await again.add(6)
+        assert await again.look() == after(1, 2, 3, 4, 5, 6)
+        await survivor.agents.stop("cart/1")
+        for host in cluster.hosts.values():
+            while kept(host):  # noqa: ASYNC110 - cleaned in the background, everywhere
                 await asyncio.sleep(0)
-            await cart.add(5)
-            assert await cart.look() == after(1, 2, 3, 4, 5)
-            survivor = next(host for host in cluster.hosts.values() if host.id != to)
-            await cluster.kill(to)
-            again: Any = survivor.agents.get("cart/1")
-            assert await insist(again.look) == after(1, 2, 3, 4, 5)
-            await again.add(6)
-            assert await again.look() == after(1, 2, 3, 4, 5, 6)
-            await survivor.agents.stop("cart/1")
-            for host in cluster.hosts.values():
-                while kept(host):  # noqa: ASYNC110 - cleaned in the background, everywhere
-                    await asyncio.sleep(0)
-
-    run_scenario(scenario())

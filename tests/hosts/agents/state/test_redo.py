@@ -68,33 +68,27 @@ def test_injected_bug_closed_records_are_not_replayed(monkeypatch: pytest.Monkey
         run_scenario(survives_the_last_owner())
 
 
-def test_the_records_are_kept_when_the_agent_is_activated_again() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            agent, _ = await last_owner(cluster)
-            for number in TURNS:
-                await both(agent, number)
-                if number % 7 == 0:
-                    agent.state.close()
-                    agent = await agent.place.open(agent.holder.record)
-            assert [one.mark.number for one in agent.progress.read_redo()] == list(TURNS)
-
-    run_scenario(scenario())
+async def test_the_records_are_kept_when_the_agent_is_activated_again() -> None:
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        agent, _ = await last_owner(cluster)
+        for number in TURNS:
+            await both(agent, number)
+            if number % 7 == 0:
+                agent.state.close()
+                agent = await agent.place.open(agent.holder.record)
+        assert [one.mark.number for one in agent.progress.read_redo()] == list(TURNS)
 
 
-def test_turns_wait_at_the_limit_until_an_owner_returns(monkeypatch: Any) -> None:
+async def test_turns_wait_at_the_limit_until_an_owner_returns(monkeypatch: Any) -> None:
     monkeypatch.setattr(redo, "REDO_CLOSED_BYTES_MAX", 100)
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            agent, others = await last_owner(cluster)
-            numbers = range(1, REDO_ENTRIES_MAX + 1)
-            for number in numbers:
-                await both(agent, number)
-            with pytest.raises(Overloaded, match="have not acknowledged"):
-                await both(agent, 0)
-            await cluster.restart(others[0])
-            await both(agent, numbers.stop)
-            assert await shown(agent) == after(*numbers, numbers.stop)
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        agent, others = await last_owner(cluster)
+        numbers = range(1, REDO_ENTRIES_MAX + 1)
+        for number in numbers:
+            await both(agent, number)
+        with pytest.raises(Overloaded, match="have not acknowledged"):
+            await both(agent, 0)
+        await cluster.restart(others[0])
+        await both(agent, numbers.stop)
+        assert await shown(agent) == after(*numbers, numbers.stop)
