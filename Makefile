@@ -11,22 +11,7 @@ READY := $(VENV)/.ready
 unexport PYTHONDONTWRITEBYTECODE
 
 LAYERS := core hosts consistency chaos bench
-# MEASURED tests check timings, so they run first and alone. CLOCK tests use real sockets and run one
-# at a time. WHOLE tests start processes and mostly wait, so they run three at a time, with at most one
-# chaos run among them. All other tests are CPU-bound and run alongside those two at low priority.
-MEASURED := tests/live/test_agents.py
-CLOCK := $(addprefix tests/,hosts/admin hosts/host core/wire)
-WHOLE := $(addprefix tests/,live/test_chaos_runs.py live/test_kill.py live/test_store_kill.py live/test_command.py \
-	chaos/report/test_browser.py bench live hosts/cli hosts/client chaos/demo chaos/live/cluster \
-	hosts/operate readme hosts/sync chaos/live/toxiproxy)
-# A few fast files from each layer, from core upwards. Together they must stay under two minutes.
-QUICK := $(addprefix tests/,core/machine/test_commands.py core/machine/test_locks.py core/raft/test_journal.py \
-	core/storage/test_engine_contract.py core/wire/test_frames.py core/wire/test_handshake.py core/group/test_reads.py \
-	consistency/crdt/test_by_hand.py consistency/store/test_api.py consistency/check/test_known.py \
-	hosts/host/test_api.py hosts/agents/test_calls.py hosts/agents/runs/test_runs.py hosts/queues/test_queues.py \
-	hosts/topics/test_watches.py hosts/admin/test_kv.py hosts/cli/test_dispatch.py hosts/client/test_same.py hosts/sync/test_calls.py \
-	chaos/virtual/test_loop.py chaos/virtual/test_agent_scenarios.py chaos/workloads/test_checked.py bench/test_histogram.py \
-	released/test_opens.py tidy/test_tidy.py readme/test_docstrings.py readme/test_links.py)
+SLOWEST := --durations 30
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
@@ -51,11 +36,11 @@ demo: $(READY) ## start three hosts, kill the leader under load, and verify that
 
 test: $(READY) ## run the suite, including at least 20 kill -9 crashes and six chaos runs
 	$(PY) -m quorate chaos install-toxiproxy
-	$(PY) -m pytest $(MEASURED)
+	$(PY) -m pytest -m timed
 	@$(MAKE) --no-print-directory -j2 --output-sync=target test-live test-computed
 
 test-quick: $(READY) ## a sample of every layer, in under two minutes
-	$(PY) -m pytest -n 2 --dist loadfile $(QUICK)
+	$(PY) -m pytest -n 2 --dist loadfile -m quick
 
 # Each Python version gets its own environment, such as .venv-3.14, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -66,11 +51,11 @@ test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run
 	$(PY) -m tests.suites
 
 test-live: $(READY)
-	$(PY) -m pytest $(CLOCK); clock=$$?; \
-	$(PY) -m pytest -n 3 --dist loadgroup $(WHOLE) --ignore=$(MEASURED) && exit $$clock
+	$(PY) -m pytest -m sockets; sockets=$$?; \
+	$(PY) -m pytest -n 3 --dist loadgroup -m processes $(SLOWEST) && exit $$sockets
 
 test-computed: $(READY)
-	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) tests $(addprefix --ignore=,$(MEASURED) $(CLOCK) $(WHOLE))
+	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) -m computed $(SLOWEST)
 
 check: $(READY) ## lint, format, strict types, layer rules, the documentation site
 	$(PY) -m ruff check $(CODE)
@@ -106,7 +91,7 @@ screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Ch
 
 soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more seeds and crash images, the chaos matrix
 	$(PY) -m quorate chaos install-toxiproxy
-	QUORATE_SOAK=1 $(PY) -m pytest $(MEASURED)
+	QUORATE_SOAK=1 $(PY) -m pytest -m timed
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-computed
 	$(PY) -m tests.hosts.admin.fuzz

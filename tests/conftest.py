@@ -22,7 +22,7 @@ from hypothesis import Phase, settings
 from hypothesis.internal.conjecture import providers
 
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import async_tests, fair_time, slow_tests
+from tests import async_tests, fair_time, groups, slow_tests
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
 PHASES = [phase for phase in Phase if phase is not Phase.explain]
@@ -42,6 +42,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 def pytest_configure(config):
     config.pluginmanager.register(async_tests)
+    config.pluginmanager.register(groups)
     slow_tests.selected_parts(os.environ)  # refuse a wrong value before anything is collected
 
 

@@ -19,6 +19,8 @@ from quorate.bench.systems.base import Missing
 from quorate.bench.systems.peer_python import Peer, interpreter, look
 from quorate.bench.workers.agent_commands import AgentCommands, Call
 
+pytestmark = pytest.mark.processes
+
 WINDOW = {"warmup_s": 0.0, "seconds": 0.05}
 
 

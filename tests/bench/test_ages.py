@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import math
 
+import pytest
+
 from quorate.bench.load.ages import Ages, Read, Written, ages
+
+pytestmark = pytest.mark.processes
 
 MS = 1_000_000
 WRITTEN = [Written(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]

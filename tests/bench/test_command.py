@@ -21,6 +21,8 @@ from quorate.bench.plan import FULL, QUICK
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
 from tests.bench.support import result
 
+pytestmark = pytest.mark.processes
+
 ENV = {**os.environ, "PYTHONPATH": str(Path(quorate.__file__).parent.parent)}
 
 

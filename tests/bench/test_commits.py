@@ -10,6 +10,8 @@ from quorate.bench.paired import ratio
 from quorate.bench.tools import commits
 from quorate.chaos.process.errors import ChildFailed
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.mark.parametrize(("limit", "code"), [("1.15", 1), ("1.25", 0)])
 def test_the_exit_code_follows_the_median_ratio_of_cpu_time(monkeypatch, capsys, limit, code):

@@ -20,6 +20,8 @@ from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.growth import item
 from tests.bench.support import lines_of
 
+pytestmark = pytest.mark.processes
+
 TINY = replace(QUICK.changed(seconds=0.05, repetitions=1), growth_sizes=(20,), value_sizes=(1_000,))
 
 

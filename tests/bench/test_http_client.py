@@ -14,7 +14,7 @@ import pytest
 from quorate.bench.peers import http_load
 from quorate.bench.peers.dialects import DIALECTS
 
-pytestmark = pytest.mark.runner(run=asyncio.run)
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
 ORDER = {"in_flight": 4, "keys": 8, "value_bytes": 16, "warmup_s": 0.0, "seconds": 0.05}
 

@@ -8,6 +8,8 @@ import pytest
 
 from quorate.bench.load.closed_loop import Load, closed_loop, together
 
+pytestmark = pytest.mark.processes
+
 
 class Ticks:
     """A clock in nanoseconds that moves only when an operation says so."""

@@ -16,6 +16,8 @@ from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.systems.redis import Redis
 from quorate.chaos.process.errors import ChildFailed
 
+pytestmark = pytest.mark.processes
+
 
 class NoSuch(Redis):
     """A Redis that is given an option it does not know."""

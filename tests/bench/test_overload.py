@@ -23,6 +23,8 @@ from quorate.bench.report.sections import overload_blocks
 from quorate.chaos.virtual.cluster import run
 from tests.bench.support import ENV, bench, running_below
 
+pytestmark = pytest.mark.processes
+
 
 def offered(operation: Callable[[int], Awaitable[object]], per_s: float) -> dict[str, Any]:
     """Offer a load in virtual time, with a warm-up of 2 s and a window of 2 s."""

@@ -15,6 +15,8 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.report.targets import Target
 
+pytestmark = pytest.mark.processes
+
 
 def test_the_sides_take_turns_to_go_first_after_a_discarded_round() -> None:
     clock = count()

@@ -23,6 +23,8 @@ from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.workers import usage
 from tests.bench.support import lines_of
 
+pytestmark = pytest.mark.processes
+
 MS = 1_000_000
 
 

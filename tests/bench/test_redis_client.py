@@ -12,7 +12,7 @@ from quorate.bench.peers import redis_load
 from quorate.bench.peers.redis_load import Waited
 from quorate.bench.peers.resp import Connection, Decoder, RespError, connect, encoded
 
-pytestmark = pytest.mark.runner(run=asyncio.run)
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
 ORDER = {"in_flight": 4, "keys": 8, "value_bytes": 16, "warmup_s": 0.0, "seconds": 0.05}
 

@@ -19,6 +19,8 @@ from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
 from tests.bench.support import ENV, bench, running_below
 
+pytestmark = pytest.mark.processes
+
 
 def test_a_tiny_run_answers_and_leaves_nothing(tmp_path: Path) -> None:
     data, out = tmp_path / "data", tmp_path / "result.json"

@@ -5,11 +5,15 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from quorate.bench import results_file
 from quorate.bench.cases import delays, staleness
 from quorate.bench.cases.probes import CALLS
 from quorate.bench.plan import QUICK
 from tests.bench.support import ENV, bench, running_below
+
+pytestmark = pytest.mark.processes
 
 ASKED = ("delays", "partition", "staleness", "paced", "bytes")
 

@@ -13,6 +13,8 @@ from quorate.bench.load.steps import whole_runs
 from quorate.bench.report.sections import steps_table
 from quorate.bench.systems import dbos
 
+pytestmark = pytest.mark.processes
+
 
 def test_the_window_ends_with_the_last_run() -> None:
     now_ns = 0

@@ -15,7 +15,7 @@ from quorate.bench.load import paced as paced_module
 from quorate.bench.load.bursts import BURST_CALLS, bursts, cost_ns
 from quorate.bench.load.paced import IN_FLIGHT_MAX_OPS, paced, paced_in_a_row
 
-pytestmark = pytest.mark.runner(run=asyncio.run)
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
 MS = 1_000_000
 

@@ -23,6 +23,8 @@ from quorate.bench.report.publish import RESULT as STORED
 from tests.bench.support import ENV, running_below
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 WITHOUT_MATPLOTLIB = (
     "import sys; sys.modules['matplotlib'] = None; "
     "from quorate.__main__ import main; sys.exit(main())"

@@ -5,7 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 
+import pytest
+
 from quorate.bench.load.trials import Trial, together, trial
+
+pytestmark = pytest.mark.processes
 
 MS = 1_000_000
 

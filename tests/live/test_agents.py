@@ -20,6 +20,8 @@ from quorate.chaos.demo.agents import percentile, spread
 from quorate.consistency.check.history import Operation
 from tests.live.agent_world import World, check_heard
 
+pytestmark = pytest.mark.timed
+
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 ROUNDS = 10 if SOAK else 1
 MANY = 1000

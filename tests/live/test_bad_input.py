@@ -29,6 +29,8 @@ from tests.live.processes import (
     words_of,
 )
 
+pytestmark = pytest.mark.processes
+
 LOCAL = ("--level", "local")
 
 

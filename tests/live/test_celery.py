@@ -36,6 +36,8 @@ from quorate.hosts.client.transport import RemoteTransport
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
+pytestmark = pytest.mark.processes
+
 ROOT = Path(__file__).parents[2]
 WAIT_S = 120.0
 SOAK = bool(os.environ.get("QUORATE_SOAK"))

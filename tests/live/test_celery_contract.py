@@ -20,6 +20,8 @@ from quorate.hosts.adapters.celery.consumers import finish_early
 from quorate.hosts.client.key_watch import KeyWatch
 from quorate.hosts.client.subscriptions import RemoteStream
 
+pytestmark = pytest.mark.processes
+
 WAIT_S = 60
 with_and_without_bug = pytest.mark.parametrize("has_bug", [False, True])
 

@@ -17,6 +17,8 @@ from quorate.chaos.live.nemesis.schedule import Pace, plan_of
 from quorate.chaos.live.nemesis.validate import reasons_against
 from tests.chaos_server import toxiproxy_binary
 
+pytestmark = pytest.mark.processes
+
 __all__ = ["toxiproxy_binary"]
 
 HOLE = Condition("black_hole")

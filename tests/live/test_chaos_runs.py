@@ -38,7 +38,7 @@ PAIRS = [
 SECONDS = 10.0
 OPERATIONS_MIN = 500
 """Of a whole run. How many a second they are says how busy the machine is."""
-pytestmark = pytest.mark.xdist_group("laboratory")
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
 
 
 @pytest.mark.parametrize(("workload", "nemesis"), PAIRS)

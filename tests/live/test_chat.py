@@ -21,7 +21,8 @@ from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, running, wait_for
 from tests.live.support import MODEL, host_and_provider
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.xdist_group("chat")  # one worker loads the libraries
+# one worker loads the libraries
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chat")]
 
 
 async def in_terminal(typed, *words, **environment):

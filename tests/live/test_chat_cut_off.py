@@ -15,6 +15,8 @@ from quorate.hosts.ai import stream_errors
 from tests.hosts.agents.runs.hosts import standing
 from tests.scenarios import run_real
 
+pytestmark = pytest.mark.processes
+
 WORDS = ["Do ", "not ", "pay."]
 
 

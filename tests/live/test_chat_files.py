@@ -12,7 +12,10 @@ from tests.live.processes import SECRET, cluster
 from tests.scenarios import run_real
 
 FILE_BYTES = (32 << 20) - 1000
-pytestmark = pytest.mark.skipif(not os.environ.get("QUORATE_SOAK"), reason="needs QUORATE_SOAK")
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.skipif(not os.environ.get("QUORATE_SOAK"), reason="needs QUORATE_SOAK"),
+]
 
 
 def test_a_large_file_and_other_args_through_a_client(tmp_path, caplog):

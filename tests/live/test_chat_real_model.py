@@ -21,10 +21,13 @@ from tests.live.examples_support import wait_for
 from tests.live.processes import SECRET, START_S, cluster
 
 SERVER, MODEL = os.environ.get("QUORATE_LLAMA_SERVER"), os.environ.get("QUORATE_LLAMA_MODEL")
-pytestmark = pytest.mark.skipif(
-    not (os.environ.get("QUORATE_SOAK") and SERVER and MODEL),
-    reason="needs QUORATE_SOAK, QUORATE_LLAMA_SERVER and QUORATE_LLAMA_MODEL",
-)
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.skipif(
+        not (os.environ.get("QUORATE_SOAK") and SERVER and MODEL),
+        reason="needs QUORATE_SOAK, QUORATE_LLAMA_SERVER and QUORATE_LLAMA_MODEL",
+    ),
+]
 TOKENS = 60
 
 

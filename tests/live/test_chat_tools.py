@@ -6,7 +6,7 @@ import quorate
 from tests.live.support import MODEL, host_and_provider
 from tests.scenarios import run_real
 
-pytestmark = pytest.mark.xdist_group("chat")
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chat")]
 
 
 @pytest.mark.parametrize("as_capability", [False, True])

@@ -12,7 +12,7 @@ from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.live.examples_support import MAX_WAIT_S
 from tests.live.support import PATIENT
 
-pytestmark = pytest.mark.xdist_group("chat")
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chat")]
 
 
 FAILURES = []

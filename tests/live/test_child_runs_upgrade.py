@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.live.releases import run_python, source_tree
 from tests.tidy.source import ROOT
+
+pytestmark = pytest.mark.processes
 
 PROGRAM = """
 import asyncio, json, sys

@@ -29,6 +29,8 @@ from tests.live.processes import (
     words_of,
 )
 
+pytestmark = pytest.mark.processes
+
 
 def test_a_person_works_with_three_hosts(tmp_path: Path) -> None:
     with cluster(tmp_path, "a", "b", "c") as hosts:

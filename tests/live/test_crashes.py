@@ -9,8 +9,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
+
+pytestmark = pytest.mark.processes
 
 PROGRAM = """
 import asyncio, json, os, sys

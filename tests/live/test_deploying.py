@@ -16,6 +16,8 @@ from tests.browser import chromium, window
 from tests.hosts.deploy_check import shop
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 SHOP = "tests.hosts.deploy_check.shop"
 TOKEN = "a-token-of-some-length"
 

@@ -11,6 +11,8 @@ from quorate.hosts.backup import bootstrap_entry
 from tests.hosts.backup.features import Features, eventually
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.processes
+
 SETTINGS = {**FAST, "timeout_s": 40, "agent_lease_s": 3.0, "session_lease_s": 3.0}
 SETTINGS |= {"stop_timeout_s": 1, "drain_timeout_s": 0.5}
 

@@ -16,6 +16,8 @@ from tests.hosts.admin.served import run
 from tests.hosts.client.world import until
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.processes
+
 MIB = 1 << 20
 
 

@@ -15,6 +15,8 @@ from quorate.core.wire.ports import free_addresses
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 
 def test_the_job_goes_on_when_its_leader_is_killed(tmp_path):
     addresses = dict(zip("abc", free_addresses(3), strict=True))

@@ -17,7 +17,7 @@ import pytest
 from quorate.chaos.experiment.examples import copy_example, examples
 
 RUN_S = 300
-pytestmark = pytest.mark.xdist_group("laboratory")
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
 
 
 def check_holds(file: Path) -> None:

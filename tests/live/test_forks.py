@@ -22,6 +22,8 @@ from quorate import Host, WrongDataFolder
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
 
+pytestmark = pytest.mark.processes
+
 PROGRAM = [sys.executable, "-m", "tests.live.forking_program"]
 TIMEOUT_S = 300
 

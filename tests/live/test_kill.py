@@ -22,6 +22,8 @@ from quorate.chaos.demo.write_workload import key_of, value_of
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.paths import path
 
+pytestmark = pytest.mark.processes
+
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 KILLS_PER_ROUND = 25 if SOAK else 20
 ROUNDS = 20 if SOAK else 1

@@ -15,6 +15,8 @@ from quorate.hosts.adapters.langgraph import pending_writes
 from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
 
+pytestmark = pytest.mark.processes
+
 
 def remembers(state, *, store):
     store.put(("notes",), "last", {"log": state["log"]})

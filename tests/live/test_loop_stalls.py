@@ -16,6 +16,8 @@ import quorate
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
 
+pytestmark = pytest.mark.processes
+
 STANDS_S = 2.5
 """A host that is silent for 1.5 s loses its agents."""
 MAX_WAIT_S = 120.0

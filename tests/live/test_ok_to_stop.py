@@ -12,6 +12,8 @@ from quorate.core.wire.ports import free_addresses
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 FILL = """
 import asyncio, json, sys, quorate
 

@@ -16,6 +16,8 @@ from tests.hosts.client.world import PATIENT, hosts, scenario, until
 from tests.live import release_peer
 from tests.live.releases import COMMAND_VERSIONS, source_tree
 
+pytestmark = pytest.mark.processes
+
 LARGE = bytes(1_100_000)
 SECRET = "a-shared-secret-for-tests"
 

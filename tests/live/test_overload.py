@@ -6,12 +6,15 @@ import time
 from collections import Counter
 
 import aiohttp
+import pytest
 
 import quorate
 from quorate.chaos.live.toxiproxy.api import Proxy, Toxic
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from tests.combined.overload.load import Worker, counted, offer, outcome
 from tests.scenarios import run_real
+
+pytestmark = pytest.mark.processes
 
 
 def one_host(**settings):

@@ -9,6 +9,8 @@ from quorate import Cluster, Unavailable
 from quorate.core.storage.rollback_detection import Seal
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.processes
+
 
 async def elects_without_the_newest_folder(folder) -> bool:
     """Roll b back behind a write that only a and b have, then start b and c."""

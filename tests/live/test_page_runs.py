@@ -4,10 +4,14 @@ import asyncio
 import os
 from contextlib import suppress
 
+import pytest
+
 from tests.browser import chromium, window
 from tests.hosts.agents.runs.orders import CALLS, Orders
 from tests.live.page_world import AGAIN, ODD, TOKENS, shop
 from tests.live.support import PHONE, Reader
+
+pytestmark = pytest.mark.processes
 
 STACK = (
     "agent 'till:1', pay blocked the event loop for 1.20 s (till.py:7 in Till.pay < a.py:1 in f)"

@@ -13,6 +13,8 @@ from quorate.hosts.model import call_user_code as functions
 from quorate.hosts.model.call_user_code import call_function, call_in_thread
 from quorate.hosts.queues import handler_runner
 
+pytestmark = pytest.mark.processes
+
 WAIT_S = 60
 
 

@@ -19,6 +19,8 @@ from quorate.chaos.process.environment import child_environment
 from quorate.core import platform
 from tests.tidy.source import ROOT, python_sources
 
+pytestmark = pytest.mark.processes
+
 TIMEOUT_S = 300
 
 

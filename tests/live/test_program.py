@@ -8,8 +8,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from quorate import Host
 from quorate.chaos.process.environment import child_environment
+
+pytestmark = pytest.mark.processes
 
 ENDS_S = 60.0
 """The slowest needs 2 s."""

@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from quorate.core.wire.ports import free_addresses
 from quorate.hosts.cli.client import AdminClient, Problem
 from tests.live.processes import (
@@ -26,6 +28,8 @@ from tests.live.processes import (
     wait_for_leader,
     words_of,
 )
+
+pytestmark = pytest.mark.processes
 
 SHOP = "tests.live.shop"
 """The program of these hosts."""

@@ -13,6 +13,8 @@ from tests.live import rollback_host
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 RELEASES = ("c28c9a2", "faa06acc")
 SECRET = "a-shared-secret-for-tests"
 

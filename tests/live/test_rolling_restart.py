@@ -3,8 +3,12 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 import quorate.sync
 from tests.live.processes import HostProcess, cluster, wait_for_leader
+
+pytestmark = pytest.mark.processes
 
 
 def test_sigterm_of_each_host_fails_no_write_of_a_sync_client(tmp_path):

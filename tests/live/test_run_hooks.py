@@ -11,6 +11,8 @@ import uvloop
 
 import quorate
 
+pytestmark = pytest.mark.processes
+
 SHADOWED = ("call_soon", "call_later", "call_at", "create_future")
 DECISIONS = []
 EFFECTS = []

@@ -13,6 +13,8 @@ import quorate
 from quorate.hosts.cli.main import main
 from tests.browser import chromium, window
 
+pytestmark = pytest.mark.processes
+
 TOKEN = "a-token-of-some-length"
 
 

@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 from contextlib import ExitStack
 
+import pytest
+
 import quorate
 from quorate.key_value import QuorateStore
 from tests.hosts.adapters import stories
 from tests.hosts.client.world import scenario
 from tests.live.three_hosts import ThreeHosts
+
+pytestmark = pytest.mark.processes
 
 
 def client(hosts: ThreeHosts) -> quorate.Client:

@@ -13,10 +13,14 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from quorate import Host, LockLost
 from quorate.chaos.process.environment import child_environment
 from quorate.core.clock import SystemClock
 from quorate.core.platform import ELAPSED_CLOCK, elapsed_s
+
+pytestmark = pytest.mark.processes
 
 TTL_S = 90.0
 SLEPT_S = 100.0

@@ -10,9 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 
 from tests.live.processes import HostProcess, answer, cluster, wait_for_leader
 from tests.live.slow_disk_host import AGENT
+
+pytestmark = pytest.mark.processes
 
 FAILOVER_S = 3.0
 MEASURED_S = 10.0

@@ -22,6 +22,8 @@ import pytest
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.ports import free_addresses
 
+pytestmark = pytest.mark.processes
+
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 KILLS = 200 if SOAK else 8
 HOSTS = ("a", "b", "c")

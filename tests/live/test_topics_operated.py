@@ -15,6 +15,8 @@ import quorate
 from quorate import sync
 from quorate.hosts.cli.main import main
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.mark.runner(run=asyncio.run)
 async def test_the_command_and_the_events(tmp_path, capsys):

@@ -11,6 +11,8 @@ import quorate
 from quorate import Cluster, Host
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.processes
+
 
 async def refuse_each_other(old: Host, new: list[Host]) -> None:
     """Until every host has heard why it cannot reach those of the other group."""

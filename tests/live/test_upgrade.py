@@ -29,6 +29,8 @@ from tests.released import contents
 from tests.released.support import ARCHIVES, unpack
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 RELEASED = "78b4aa7"
 ROUNDS = 3
 LOAD_S = 2.0

@@ -25,6 +25,8 @@ from tests.live.releases import COMMAND_VERSIONS, source_tree
 from tests.live.upgrade_load import AGENTS, DELAY_S, KINDS
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 WAIT_S = 120
 EARLY_MAX_S = 0.5
 """On a loaded machine, the leader's reports are late and a host's cluster time lags."""

@@ -9,6 +9,8 @@ import uvloop
 
 from quorate.hosts.agents.health import watchdog
 
+pytestmark = pytest.mark.processes
+
 WITHIN_S = 60
 
 

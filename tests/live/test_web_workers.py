@@ -8,8 +8,12 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+import pytest
+
 from quorate.core.wire.ports import free_addresses
 from tests.live.examples_support import EXAMPLES, asked, running, wait_for
+
+pytestmark = pytest.mark.processes
 
 
 def uvicorn(address, app, workers):

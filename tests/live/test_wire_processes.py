@@ -16,6 +16,8 @@ import pytest
 from quorate.core.wire import Mesh, SharedSecret, WireLimits
 from quorate.core.wire.ports import free_addresses
 
+pytestmark = pytest.mark.processes
+
 SECRET = SharedSecret(b"a secret for live tests")
 LIMITS = WireLimits(link_silence_max_s=1.5, ping_interval_s=0.3, handshake_deadline_s=1.0)
 CHILD = """

@@ -16,6 +16,8 @@ from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.jobs import Jobs
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
 
+pytestmark = pytest.mark.processes
+
 WAIT_S = 60
 
 

@@ -16,6 +16,8 @@ from quorate.hosts.settings.config import Settings, load_toml
 from tests.readme.pages import blocks
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 PAGE = (ROOT / "docs" / "cluster.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| `(\w+)` \| (.+?) \| (.+) \|$", PAGE, flags=re.MULTILINE)
 

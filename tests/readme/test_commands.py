@@ -15,6 +15,8 @@ from tests.readme.pages import PAGES, commands
 from tests.readme.terminal import Terminal
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 TYPED = [page for page in PAGES if any(map(Terminal.runs, commands(page)))]
 FOUNDED = next(one for one in commands(ROOT / "docs" / "cluster.md") if "quorate host" in one)
 """For a page that begins with hosts that run."""

@@ -10,6 +10,8 @@ import quorate
 from quorate.core import errors
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 PAGE = (ROOT / "docs" / "errors.md").read_text(encoding="utf-8")
 FAMILIES = {
     "Usage errors": errors.UsageError,

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.tidy.source import ROOT
+
+pytestmark = pytest.mark.processes
 
 DOCS = ROOT / "docs"
 NAMES = {page.name for page in DOCS.glob("*.md")}

@@ -10,10 +10,13 @@ import zipfile
 from importlib.metadata import distribution
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 
 from tests.readme.pages import blocks
 from tests.tidy.source import ROOT
+
+pytestmark = pytest.mark.processes
 
 NAME = "quorate-cluster"
 WHEEL_BYTES_MAX = 4 << 20

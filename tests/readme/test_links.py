@@ -10,6 +10,8 @@ import pytest
 from tests.readme.pages import PAGES
 from tests.tidy.source import ROOT
 
+pytestmark = [pytest.mark.processes, pytest.mark.quick]
+
 
 def anchors(page: Path) -> set[str]:
     """Return the anchors of all headings, formed as a repository browser forms them."""

@@ -10,6 +10,8 @@ import quorate
 from tests.readme.pages import PAGES
 from tests.readme.support import INSIDE
 
+pytestmark = pytest.mark.processes
+
 
 def code(text: str) -> set[str]:
     """All words that a page sets as code."""

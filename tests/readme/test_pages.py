@@ -24,6 +24,8 @@ from tests.readme.pages import PAGES, WALKTHROUGHS, blocks, commands
 from tests.readme.terminal import Terminal
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 MAKEFILE = (ROOT / "Makefile").read_text(encoding="utf-8")
 TIMEOUT_S = 300
 """The limit for one page. A page normally takes a few seconds."""

@@ -15,6 +15,8 @@ from tests.hosts.admin.served import (
 )
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 PAGE = (ROOT / "docs" / "security.md").read_text(encoding="utf-8")
 
 

@@ -18,6 +18,8 @@ import pytest
 from quorate.core.wire.ports import free_addresses
 from tests.readme.pages import WALKTHROUGHS, blocks
 
+pytestmark = pytest.mark.processes
+
 PORT = re.compile(r"\b(?:7[45]|80)0[123]\b")
 TIMEOUT_S = 300
 

@@ -12,6 +12,8 @@ from tests.released import contents
 from tests.released.support import ARCHIVES, unpack
 from tests.scenarios import run_real
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
 def test_a_stored_cluster_opens_whole(archive: Path, tmp_path: Path) -> None:

@@ -12,6 +12,8 @@ from quorate.chaos.demo.level_record import find, guarantees
 from quorate.chaos.demo.level_tables import tables
 from quorate.chaos.demo.view import View
 
+pytestmark = pytest.mark.processes
+
 Scene = dict[str, Any]
 
 

@@ -13,6 +13,8 @@ from quorate.chaos.demo import agents, failover, levels, show
 from quorate.chaos.demo.live import LiveView, sparkline
 from quorate.chaos.demo.view import Guarantee, View
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.mark.parametrize("broken", [None, "lost", "duplicated", "levels", "agents"])
 def test_any_violation_gives_exit_code_1(monkeypatch, capsys, broken) -> None:

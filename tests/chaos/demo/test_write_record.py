@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from quorate.chaos.demo.write_record import Copy, Ledger, Ranges
 from quorate.chaos.demo.write_workload import key_of, prefix_of, value_of
 from quorate.chaos.process import lines
+
+pytestmark = pytest.mark.processes
 
 
 def ledger(*acked: list[Any], unknown: tuple[list[Any], ...] = ()) -> Ledger:

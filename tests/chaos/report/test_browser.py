@@ -16,6 +16,8 @@ from tests.browser import chromium
 from tests.chaos.report.tell import parse
 from tests.chaos.report.world import Cut, Scene, make
 
+pytestmark = pytest.mark.processes
+
 PHONE_PIXELS = 390
 POINT = """<script>
 var chart = document.querySelector("#pace svg.narrow"), box = chart.getBoundingClientRect();

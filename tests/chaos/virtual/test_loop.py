@@ -7,8 +7,12 @@ import gc
 import warnings
 from collections.abc import Callable
 
+import pytest
+
 from quorate.chaos.virtual.loop import LifeLoop
 from quorate.chaos.virtual.time import EventQueue, Hardware, Life, Process
+
+pytestmark = pytest.mark.quick
 
 
 def warned(scenario: Callable[[LifeLoop, Life, EventQueue], object]) -> list[str]:

@@ -9,6 +9,8 @@ from quorate.consistency.check.names import MODELS
 from tests.consistency.check import known_graph, known_linear, known_weak
 from tests.consistency.check.tell import Case, history
 
+pytestmark = pytest.mark.quick
+
 CASES: list[Case] = [*known_linear.CASES, *known_graph.CASES, *known_weak.CASES]
 
 

@@ -22,7 +22,7 @@ from quorate import (
 )
 from tests.consistency.store.conftest import World, everywhere, until
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="world")]
 
 
 @dataclass

@@ -19,6 +19,8 @@ from quorate.core.machine.results import (
 )
 from tests.core.machine.harness import World
 
+pytestmark = pytest.mark.quick
+
 ANN, BOB, CID = 101, 102, 103
 
 

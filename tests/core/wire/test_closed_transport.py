@@ -8,6 +8,8 @@ import uvloop
 
 from quorate.core.wire.mesh_state import write_if_open
 
+pytestmark = pytest.mark.sockets
+
 
 async def write_after_cancelling(write):
     transports = []

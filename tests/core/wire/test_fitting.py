@@ -19,6 +19,8 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.core.value_checks import VALUE_DEPTH_MAX
 from tests.core.wire.any_value import VALUES, nested, told
 
+pytestmark = pytest.mark.sockets
+
 NOON = dt.datetime(2026, 1, 1, 12, tzinfo=dt.UTC)
 HALF_A_MINUTE = dt.timezone(dt.timedelta(seconds=30))
 

@@ -42,7 +42,7 @@ from quorate.core.wire.handshake import (
 from tests.core.wire.hosts import SECRET, TestMesh, cluster, make, run, until
 from tests.core.wire.support import GROWTH_BYTES_MAX, rss_bytes
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 LIMITS = WireLimits(message_bytes_max=1 << 20, reassembly_bytes_max=1 << 20)
 A = LocalIdentity("a", "tests", b"A" * 16, SECRET)

@@ -20,7 +20,7 @@ from quorate.core.wire.handshake import AuthenticatedPeer, Dialler, LocalIdentit
 from tests.core.wire.hosts import SECRET, cluster, make, run, until
 from tests.core.wire.support import GROWTH_BYTES_MAX, rss_bytes
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 
 class Insider:

@@ -10,7 +10,7 @@ import pytest
 from quorate.core.wire import WireLimits
 from tests.core.wire.hosts import Proxy, cluster, connected, make, run, until
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 
 async def test_a_restarted_host_is_met_again_at_once_and_nothing_old_is_delivered() -> None:

@@ -35,6 +35,8 @@ from tests.core.wire import (
     test_send_queues,
 )
 
+pytestmark = pytest.mark.sockets
+
 Mutant = Callable[[pytest.MonkeyPatch], None]
 
 

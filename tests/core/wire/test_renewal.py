@@ -15,6 +15,8 @@ from quorate.core.wire.tls import dev_certificates
 from quorate.core.wire.x509 import certificates
 from tests.core.wire.hosts import cluster, connected, make, run, until
 
+pytestmark = pytest.mark.sockets
+
 
 class HandClock:
     """A clock that the scenario controls."""

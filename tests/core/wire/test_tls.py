@@ -14,7 +14,7 @@ from quorate.core.wire import Lane, MutualTls, NoAuth, WireLimits
 from quorate.core.wire.tls import client_context, dev_certificates, server_context
 from tests.core.wire.hosts import TestMesh, cluster, make, run, until
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 HARD = WireLimits(handshake_deadline_s=1.0, backoff_min_s=0.02, backoff_max_s=0.05)
 

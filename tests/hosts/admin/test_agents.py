@@ -18,6 +18,8 @@ from quorate.hosts.pytest_plugin import RunningCluster
 from tests.hosts.agents.conftest import until
 from tests.hosts.agents.people import Scribe, Shop, Starts, Writer
 
+pytestmark = pytest.mark.sockets
+
 ALL = pytest.mark.quorate(agents=[Shop, Scribe, Starts, Writer], admin="127.0.0.1:0")
 
 

@@ -18,6 +18,8 @@ from tests.hosts.admin.served import (
     spy,
 )
 
+pytestmark = pytest.mark.sockets
+
 TOKEN = "a-token-of-enough-letters"
 RIGHT = {"Authorization": f"Bearer {TOKEN}"}
 

@@ -15,7 +15,7 @@ from tests.hosts.admin.served import run
 from tests.hosts.admin.support import command
 from tests.scenarios import run_real
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 
 class Plain(quorate.Agent):

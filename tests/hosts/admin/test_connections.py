@@ -20,6 +20,8 @@ from tests.hosts.admin.served import (
 )
 from tests.hosts.client.world import scenario, until
 
+pytestmark = pytest.mark.sockets
+
 TOKEN = "a-token-of-enough-letters"
 RIGHT = {"Authorization": f"Bearer {TOKEN}"}
 

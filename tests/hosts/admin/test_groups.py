@@ -5,12 +5,15 @@ import json
 from contextlib import asynccontextmanager
 
 import aiohttp
+import pytest
 
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from quorate.hosts.topics import rows
 from tests.hosts.client.support import dead, open_claims, publish, watch
 from tests.hosts.client.world import hosts, ports, scenario, until
+
+pytestmark = pytest.mark.sockets
 
 NOTHING = {"message": None, "token": None}
 

@@ -14,6 +14,8 @@ from tests.hosts.admin.served import (
     run,
 )
 
+pytestmark = pytest.mark.sockets
+
 HONEST = b"PUT /v1/kv/k?timeout=1 HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 1\r\n\r\n1"
 HOSTILE = [
     b"GET /v1/cluster HTTP/1.1\r\nHost: [\r\n\r\n",

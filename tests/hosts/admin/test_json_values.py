@@ -12,6 +12,8 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.hosts.admin.json_values import from_json, parse, to_json
 from tests.core.wire.any_value import VALUES, told
 
+pytestmark = pytest.mark.sockets
+
 
 @given(VALUES)
 @settings(max_examples=300, deadline=None, derandomize=True)

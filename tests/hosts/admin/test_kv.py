@@ -12,7 +12,7 @@ from tests.hosts.admin.served import (
     run,
 )
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(run=run)]
 
 
 async def test_a_value_is_written_read_and_deleted(

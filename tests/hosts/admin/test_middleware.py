@@ -25,7 +25,7 @@ from tests.hosts.admin.served import (
     spy,
 )
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 TOKEN = "a-token-of-enough-letters"
 

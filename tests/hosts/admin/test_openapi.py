@@ -21,6 +21,8 @@ from tests.hosts.admin.served import (
 from tests.hosts.admin.support import furnish
 from tests.hosts.client.world import Shop, hosts, scenario
 
+pytestmark = pytest.mark.sockets
+
 
 def _closed(part: dict[str, Any]) -> dict[str, Any]:
     """Makes validation fail on fields that the OpenAPI document does not describe."""

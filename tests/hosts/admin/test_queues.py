@@ -10,6 +10,8 @@ import pytest
 import quorate
 from quorate.hosts.cli.main import main
 
+pytestmark = pytest.mark.sockets
+
 
 @pytest.mark.runner(run=asyncio.run)
 async def test_the_life_of_a_job(tmp_path, capsys):

@@ -13,6 +13,8 @@ from quorate.hosts.cli.main import main
 from tests.hosts.admin.request_ids_support import CHANGES, Till
 from tests.hosts.client.world import until
 
+pytestmark = pytest.mark.sockets
+
 ONCE = {"Idempotency-Key": '"order-7"'}
 
 

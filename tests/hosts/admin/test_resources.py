@@ -18,7 +18,7 @@ from tests.hosts.admin.served import (
 )
 from tests.hosts.client.world import until
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 
 def report_member_lag(host: Host, member_id: str, entries: int) -> None:

@@ -12,6 +12,8 @@ from quorate.hosts.admin import idempotency
 from quorate.hosts.admin.server import OPERATIONS
 from tests.hosts.admin.request_ids_support import CHANGES, WAIT, Till
 
+pytestmark = pytest.mark.sockets
+
 SLOW = {"admin": "127.0.0.1:0", "timeout_s": 30}
 DIFFERENT = [
     ("PUT", "kv/k", 1, 2),

@@ -19,6 +19,8 @@ from tests.hosts.admin.served import (
 )
 from tests.hosts.client.world import PATIENT, Shop, hosts, ports, scenario
 
+pytestmark = pytest.mark.sockets
+
 TOKENS = {role: f"the-long-token-for-{role}" for role in ROLES}
 
 

@@ -17,6 +17,8 @@ from tests.hosts.admin.support import take
 from tests.hosts.cli.support import Shell
 from tests.hosts.client.world import hosts, scenario, until
 
+pytestmark = pytest.mark.sockets
+
 CONDITIONS = (
     # If-Match, If-None-Match ("#": the present revision): GET, PUT, PUT of an absent key
     ("*", None, [200, 200, 412]),

@@ -26,7 +26,7 @@ from tests.hosts.admin.store_states import (
     write_conflict,
 )
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 CARTS = "/v1/stores/carts"
 

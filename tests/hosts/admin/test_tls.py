@@ -25,6 +25,8 @@ from tests.hosts.admin.served import (
 )
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.sockets
+
 TOKEN = "a-token-of-enough-letters"
 
 

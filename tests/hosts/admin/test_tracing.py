@@ -11,6 +11,8 @@ from tests.hosts.tracing.conftest import nothing_travels, spans, started  # noqa
 from tests.hosts.tracing.witness import HEADERS, NOTHING, ORDER, TRACE, Witness, an_order, had
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.sockets
+
 CALL = "/v1/agents/one/call?timeout=60"
 
 

@@ -17,7 +17,7 @@ from tests.hosts.admin.served import (
 )
 from tests.hosts.admin.support import take
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 
 
 async def test_changes_arrive_in_order_from_the_asked_revision(

@@ -21,7 +21,7 @@ from quorate.hosts.model.context import AgentSettings
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Circle, Patient, Scribe, Shop, Small
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="world")]
 
 
 async def start(world: World, cls: Any, at: str) -> Any:

@@ -16,6 +16,8 @@ from tests.consistency.check.known_linear import CASES as LINEAR
 from tests.consistency.check.known_weak import CASES as WEAK
 from tests.consistency.check.tell import Case, merge, read, write
 
+pytestmark = pytest.mark.processes
+
 Capture = pytest.CaptureFixture[str]
 CODES = {"held": 0, "broken": 1, "unknown": 3}
 

@@ -21,6 +21,8 @@ from tests.hosts.admin.served import (
 )
 from tests.hosts.cli.support import Capture, Shell, in_shell
 
+pytestmark = [pytest.mark.processes, pytest.mark.quick]
+
 TOKEN = "a-token-of-enough-letters"
 
 

@@ -3,9 +3,13 @@
 import json
 import re
 
+import pytest
+
 import quorate
 from tests.hosts.cli.support import Shell
 from tests.hosts.client.world import PATIENT, hosts, scenario
+
+pytestmark = pytest.mark.processes
 
 
 @scenario

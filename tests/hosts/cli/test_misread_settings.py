@@ -21,6 +21,8 @@ from quorate.hosts.datadir.folder import LOG
 from tests.hosts.cli.support import Shell, in_shell
 from tests.scenarios import run_real
 
+pytestmark = pytest.mark.processes
+
 TOKEN = "hush-0123456789-abcdef"
 TABLES = ["labels", "capacity", "peers", "dial", "tls", "admin_tls", "admin_tokens", "security"]
 BAD_PATHS = ["", " ", "-", "${DATA}/a", "$DATA/a", "a-$HOSTNAME", "%APPDATA%\\a", "~nobody-here/a"]

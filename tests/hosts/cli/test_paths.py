@@ -22,6 +22,8 @@ from tests.hosts.admin.served import (
     run,
 )
 
+pytestmark = pytest.mark.processes
+
 PARTS = (
     *("a", "b", "/", "//", ".", "..", "../", "/..", "%", "%2F", "%2e%2e", "%25", "%zz", "+", " "),
     *(

@@ -21,6 +21,8 @@ from tests.hosts.admin.served import (
 )
 from tests.hosts.client.world import scenario
 
+pytestmark = pytest.mark.processes
+
 ONCE = {"Idempotency-Key": "order-7"}
 
 

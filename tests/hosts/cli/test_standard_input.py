@@ -13,6 +13,8 @@ import pytest
 from quorate import Host
 from tests.hosts.cli.support import Capture, Shell, in_shell
 
+pytestmark = pytest.mark.processes
+
 Pipe = Callable[[bytes], None]
 
 

@@ -28,6 +28,8 @@ from tests.hosts.admin.store_states import (
 )
 from tests.hosts.cli.support import Shell, in_shell
 
+pytestmark = pytest.mark.processes
+
 Capture = pytest.CaptureFixture[str]
 
 

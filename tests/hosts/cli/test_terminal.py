@@ -20,6 +20,8 @@ from tests.hosts.admin.store_states import open_carts
 from tests.hosts.cli.support import Shell, in_shell
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 Capture = pytest.CaptureFixture[str]
 
 EVIL = "k\x1b[2K\x1b]0;owned\x07\x9b31m\x7f\nforged  1  1  \u202eline"

@@ -13,6 +13,8 @@ from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.world import PATIENT, Item, Shop, hosts, ports, scenario
 
+pytestmark = pytest.mark.processes
+
 
 class Till(quorate.Agent):
     kind = "till"

@@ -8,6 +8,8 @@ from quorate.core.old_releases import Unsupported
 from quorate.hosts.admin.rpc import connection, group
 from tests.hosts.client.world import connected, hosts, scenario
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_a_client_does_not_send_a_call_that_its_host_has_not_announced(monkeypatch):

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import aiohttp
+import pytest
 
 import quorate
 from quorate import ai
 from tests.hosts.ai.models import PARROT, pay
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario
+
+pytestmark = pytest.mark.processes
 
 
 class Shop(ai.Chat):

@@ -7,12 +7,15 @@ import re
 import sys
 
 import aiohttp
+import pytest
 
 import quorate
 import quorate.ai
 from quorate.chaos.process.environment import child_environment
 from tests.hosts.client.world import AGAIN, PATIENT, hosts, ports, scenario
 from tests.tidy.source import ROOT
+
+pytestmark = pytest.mark.processes
 
 ON_LOOPBACK = f"""
 import runpy, socket, sys

@@ -26,6 +26,8 @@ from tests.hosts.client.world import (
     until,
 )
 
+pytestmark = pytest.mark.processes
+
 QUICK = Retry(3, delay=0.01)
 
 

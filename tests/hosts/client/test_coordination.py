@@ -10,6 +10,8 @@ import quorate
 from quorate import Client
 from tests.hosts.client.world import SoldOut, connected, scenario
 
+pytestmark = pytest.mark.processes
+
 
 async def guards(one: Client) -> None:
     await one.limit("api", 10, per=3600).take(10)

@@ -12,6 +12,8 @@ from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario, until
 
+pytestmark = pytest.mark.processes
+
 RETRY = quorate.Retry(2, delay=0.01)
 
 

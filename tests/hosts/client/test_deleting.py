@@ -15,6 +15,8 @@ from tests import churn
 from tests.hosts.agents.runs.support import Echo
 from tests.hosts.client.world import connected, scenario
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_from_a_client_and_over_http():

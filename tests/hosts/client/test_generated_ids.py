@@ -7,6 +7,8 @@ from quorate.core.group.request_tracker import RequestTracker
 from quorate.hosts.admin.rpc import connection
 from tests.hosts.client.world import Shop, connected, scenario, until
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_a_client_releases_its_generated_ids_and_no_others():

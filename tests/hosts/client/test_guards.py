@@ -22,6 +22,8 @@ from quorate.hosts.model.envelope import encode_call
 from tests.hosts.client.world import PATIENT, connected, hosts, ports, scenario
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 TOKEN = "a-token-of-enough-letters"
 MESSAGE = (
     "shop",

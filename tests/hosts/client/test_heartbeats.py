@@ -24,6 +24,8 @@ from quorate.hosts.client.values import pack
 from tests.core.group.virtual import run_virtual
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario, until
 
+pytestmark = pytest.mark.processes
+
 
 class FakeHost:
     """The client's end of a WebSocket to a host that answers every call like a pulse."""

@@ -14,6 +14,8 @@ from quorate.hosts.deploy_check.check import RunCheck
 from quorate.hosts.deploy_check.snapshot import snapshot_of
 from tests.hosts.client.world import AGAIN, PATIENT, connected, hosts, scenario
 
+pytestmark = pytest.mark.processes
+
 SIZE_BYTES = 32 << 20 if os.environ.get("QUORATE_SOAK") else 1_100_000
 OLD_RELEASE = {"LARGE_PROTOCOL": "unknown"}
 

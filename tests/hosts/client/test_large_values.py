@@ -19,6 +19,8 @@ from tests.core.group.coordination.support import big, use_every_call
 from tests.hosts.client.world import PATIENT, Line, connected, hosts, scenario, until
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.processes
+
 VALUE = big(1, 1_200_000)
 RELEASED_CLIENT = """
 import asyncio, sys, quorate

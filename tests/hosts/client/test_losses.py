@@ -23,6 +23,8 @@ from tests.hosts.client.world import (
     until,
 )
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_everything_goes_on_when_its_host_is_killed() -> None:

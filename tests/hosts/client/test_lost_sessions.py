@@ -8,6 +8,8 @@ from quorate import SessionLost
 from quorate.consistency.store.tokens import Past
 from tests.hosts.client.world import connected, scenario
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_the_session_of_a_client_fails_once():

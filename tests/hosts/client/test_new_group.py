@@ -14,6 +14,8 @@ from quorate.hosts.client.dial import Dialler
 from tests.hosts.client.support import site_of
 from tests.hosts.client.world import PATIENT, scenario, until
 
+pytestmark = pytest.mark.processes
+
 DISASTERS = ("restore", "recover", "wipe")
 
 

@@ -9,6 +9,8 @@ import pytest
 import quorate
 from tests.hosts.client.world import Shop, connected, scenario, signs
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_a_death_ends_the_block() -> None:

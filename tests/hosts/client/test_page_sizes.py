@@ -16,6 +16,8 @@ from quorate.hosts.client import values
 from quorate.hosts.queues import jobs
 from tests.hosts.admin.served import patch_global
 
+pytestmark = pytest.mark.processes
+
 ROWS, TEXT, SMALL_BYTES = 12, "é" * 1500, 10_000
 NAMES = [f"r/{number:02}" for number in range(ROWS)]
 

@@ -13,6 +13,8 @@ from quorate.hosts.client import connection as link
 from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
 from tests.hosts.client.world import PATIENT, Line, Shop, hosts, scenario, signs, until
 
+pytestmark = pytest.mark.processes
+
 STABLE = {"election_min_s": 3, "election_max_s": 5}
 
 

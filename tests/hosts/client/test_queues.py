@@ -7,6 +7,8 @@ import pytest
 import quorate
 from tests.hosts.client.world import connected, scenario
 
+pytestmark = pytest.mark.processes
+
 
 @scenario
 async def test_keys_bulk_puts_and_purges():

@@ -16,6 +16,8 @@ from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.world import Item, connected, scenario
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.processes
+
 LETTERS = "\0ab/é\uffff\U0010ffff"
 
 

@@ -14,6 +14,8 @@ from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.client import rejected_hosts
 from tests.hosts.client.world import PATIENT, hosts, ports, scenario, served, until
 
+pytestmark = pytest.mark.processes
+
 TOKEN = "old" * 8
 
 

@@ -30,6 +30,8 @@ from tests.hosts.client.world import (
     until,
 )
 
+pytestmark = pytest.mark.processes
+
 
 async def restart(cluster: quorate.Cluster, host_id: str) -> None:
     admin = cluster.hosts[host_id].admin_address

@@ -11,6 +11,8 @@ import quorate
 from quorate import Client
 from tests.hosts.client.world import Item, Shop, SoldOut, connected, scenario, signs, until
 
+pytestmark = [pytest.mark.processes, pytest.mark.quick]
+
 
 async def keys(one: Client) -> None:
     kv, odd = one.kv.namespace("mine"), ["error", {"a": Decimal("1.5"), 2: [b"\0", None]}]

@@ -16,6 +16,8 @@ from quorate.hosts.cli.main import main
 from tests.hosts.client.world import connected, scenario, until
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.processes
+
 YEAR_S = 365 * 24 * 3600
 RELEASED_CLIENT = """
 import asyncio, sys, quorate

@@ -16,7 +16,7 @@ from quorate.hosts.membership.addresses import OwnAddress, PeerBook
 from quorate.hosts.settings.config import Settings
 from tests.scenarios import FAST, run_real
 
-pytestmark = pytest.mark.runner(run=run_real)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run_real)]
 
 SECRET = "a secret for tests, long enough"
 

@@ -28,7 +28,7 @@ from quorate import (
 )
 from tests.hosts.host.conftest import World, hosts
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(fixture="world")]
 
 
 async def test_a_write_on_one_host_is_read_on_another(world: World) -> None:

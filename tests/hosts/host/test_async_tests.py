@@ -9,6 +9,8 @@ import pytest
 from quorate.core.errors import UsageError
 from quorate.hosts.pytest_plugin import RunningCluster
 
+pytestmark = pytest.mark.sockets
+
 
 @pytest.fixture
 def anyio_backend() -> str:

@@ -5,9 +5,13 @@ import sys
 from collections.abc import Mapping
 from typing import get_type_hints
 
+import pytest
+
 import quorate
 from quorate.consistency.cache.options import CacheOptions
 from quorate.hosts.settings.keywords import CacheKeywords
+
+pytestmark = pytest.mark.sockets
 
 OTHERS_TESTS = """
 import gc, sys

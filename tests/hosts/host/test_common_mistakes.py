@@ -17,7 +17,7 @@ from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass
 from quorate.core.group.guards.limit import Budget
 
-pytestmark = pytest.mark.runner(run=asyncio.run)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=asyncio.run)]
 
 
 class Account(quorate.Agent):

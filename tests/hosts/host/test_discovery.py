@@ -11,6 +11,8 @@ from quorate.core.wire.tls import dev_certificates
 from tests.hosts.client.world import scenario, until
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.sockets
+
 
 @pytest.fixture
 def name(monkeypatch):

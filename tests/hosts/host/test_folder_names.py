@@ -15,6 +15,8 @@ from quorate import Host
 from quorate.core.storage import folder as storage_folder
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.sockets
+
 
 class Names:
     """When each folder was made, and when it was last synced."""

@@ -14,7 +14,7 @@ from quorate.hosts.membership.bootstrap import decide
 from tests.hosts.agents.conftest import until
 from tests.scenarios import FAST, run_real
 
-pytestmark = pytest.mark.runner(run=run_real)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run_real)]
 
 EMPTY = {"folder": "f", "empty": 1, "found": 0}
 HAS_A_LOG = {"folder": "g", "empty": 0, "found": 0}

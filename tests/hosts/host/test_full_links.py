@@ -11,6 +11,8 @@ from quorate.core.group import proposer, rpc
 from quorate.core.wire.limits import WireLimits
 from quorate.hosts.runtime import runtime, wiring
 
+pytestmark = pytest.mark.sockets
+
 BYTES_PER_S = 1e6
 
 

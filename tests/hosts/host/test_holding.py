@@ -10,7 +10,7 @@ import quorate
 from quorate import Host, LockLost, Refused, Timeout
 from tests.hosts.host.conftest import World, changed, hosts
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(fixture="world")]
 
 
 async def test_a_lock_has_a_growing_token_and_waits_its_turn(world: World) -> None:

@@ -33,7 +33,7 @@ from quorate.core.wire.ports import free_addresses
 from tests.hosts.host.conftest import changed
 from tests.scenarios import FAST, run_real, run_scenario
 
-pytestmark = pytest.mark.runner(run=run_real)
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run_real)]
 
 
 async def test_one_host_alone_keeps_its_state_and_can_grow(tmp_path: Path) -> None:

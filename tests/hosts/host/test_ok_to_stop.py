@@ -11,6 +11,8 @@ from quorate.hosts.health import collect
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
 
+pytestmark = pytest.mark.sockets
+
 KEYS = [f"key:{number}" for number in range(40)]
 
 

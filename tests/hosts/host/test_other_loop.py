@@ -16,6 +16,8 @@ from quorate.core.errors import Timeout
 from quorate.core.group import loop_guard
 from quorate.core.group.loop_guard import OwnLoop
 
+pytestmark = pytest.mark.sockets
+
 AWAIT_S = 20.0
 
 

@@ -10,6 +10,8 @@ from quorate.hosts.agents.directory.host_lease import HostLease
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import Cart, on_cluster, serve
 
+pytestmark = pytest.mark.sockets
+
 
 def row_of(host, host_id):
     return next(row for row in host.agents.hosts() if row["id"] == host_id)

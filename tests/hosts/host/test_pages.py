@@ -9,6 +9,8 @@ import pytest
 from quorate import UsageError
 from tests.hosts.host.conftest import World, hosts
 
+pytestmark = pytest.mark.sockets
+
 
 @pytest.mark.runner(fixture="world")
 async def test_pages_say_where_the_next_one_and_the_changes_begin(world: World) -> None:

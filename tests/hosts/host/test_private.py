@@ -16,6 +16,8 @@ from quorate.hosts.datadir.permissions import OURS, name_open_files
 from quorate.hosts.host import Host
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.sockets
+
 
 @pytest.fixture
 def no_umask() -> Iterator[None]:

@@ -11,6 +11,8 @@ import pytest
 import quorate
 from quorate import Host
 
+pytestmark = pytest.mark.sockets
+
 
 async def going_on() -> None:
     await asyncio.Event().wait()

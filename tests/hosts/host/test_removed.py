@@ -10,6 +10,8 @@ from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import Cart, on_cluster, serve
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.sockets
+
 
 async def says_so(host):
     host.agents.register(Cart)

@@ -13,6 +13,8 @@ from quorate.hosts.host import Host
 from quorate.hosts.settings.config import SECRETS, make_settings
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.sockets
+
 SECRET = "the secret of this cluster"
 TOKEN = "the-token-of-this-admin-api"
 

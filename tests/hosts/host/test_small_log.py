@@ -11,6 +11,8 @@ from quorate import Host
 from quorate.core.raft.config import LOG_MAP_BYTES_MIN, RaftConfig
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.sockets
+
 VALUE = bytes(500_000)
 
 

@@ -13,6 +13,8 @@ from quorate.consistency.store.forward import Forward
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.sockets
+
 
 async def restart_owner_under_load() -> None:
     async with VirtualCluster.local(3) as cluster:

@@ -11,6 +11,8 @@ from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
 from tests.scenarios import add_old_member
 
+pytestmark = pytest.mark.sockets
+
 
 def versions(cluster):
     return {host.status()["command_version"] for host in cluster.hosts.values()}

@@ -17,6 +17,8 @@ from tests.hosts.client.world import scenario, until
 from tests.live.processes import answer, quorate
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 FOLDER = Path("certs")
 
 

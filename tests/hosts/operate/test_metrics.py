@@ -21,6 +21,8 @@ from quorate.hosts.admin import metric_names
 from quorate.hosts.admin.metrics import SCRAPER
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.processes
+
 EXAMPLES = ROOT / "examples" / "operate"
 RELEASED = set(Path(__file__).with_name("released_metrics.txt").read_text().splitlines()[1:])
 WAYS = {

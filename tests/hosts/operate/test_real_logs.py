@@ -10,6 +10,8 @@ from quorate.core.wire.ports import free_addresses
 from tests.hosts.client.world import scenario, until
 from tests.live.processes import HostProcess
 
+pytestmark = pytest.mark.processes
+
 
 @pytest.mark.parametrize("level", ["INFO", "error"])
 def test_the_command_writes_json_from_its_level_on(tmp_path, level):

@@ -14,7 +14,7 @@ from tests.hosts.client.world import Item, Shop, SoldOut
 from tests.hosts.sync import stub
 from tests.live.examples_support import wait_for
 
-pytestmark = pytest.mark.xdist_group("sync")
+pytestmark = [pytest.mark.processes, pytest.mark.quick, pytest.mark.xdist_group("sync")]
 
 
 @pytest.fixture(params=["host", "client"])

@@ -13,7 +13,7 @@ from quorate.core.wire.ports import free_addresses
 from tests.live.examples_support import EXAMPLES, asked, running, wait_for
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.xdist_group("gevent")
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("gevent")]
 TIMEOUT_S = 180
 SCENARIOS = (
     *("many_greenlets", "watches_and_locks", "workers", "busy_greenlet"),

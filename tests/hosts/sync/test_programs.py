@@ -12,7 +12,7 @@ from quorate.core.wire.ports import free_addresses
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.xdist_group("sync programs")
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("sync programs")]
 CELL = """
 import asyncio, quorate.sync
 cluster = quorate.sync.connect({address!r}, timeout=60, silence=60)

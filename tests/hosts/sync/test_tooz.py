@@ -4,9 +4,13 @@ import os
 import re
 import signal
 
+import pytest
+
 from quorate.core.wire.ports import free_addresses
 from tests.live.examples_support import running, wait_for
 from tests.live.processes import HostProcess, wait_for_leader, words_of
+
+pytestmark = pytest.mark.processes
 
 TESTS_BETWEEN_KILLS = 8 if os.environ.get("QUORATE_SOAK") == "1" else 30
 

@@ -15,6 +15,8 @@ from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.errors import ChildFailed, LabError
 
+pytestmark = pytest.mark.processes
+
 MODULE = "tests.chaos.live.cluster.small_worker"
 
 

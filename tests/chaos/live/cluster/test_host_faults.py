@@ -13,6 +13,8 @@ from quorate.chaos.live.cluster import host_faults
 from quorate.core.errors import QuorateError, StorageFailed, UsageError
 from quorate.hosts.host import Host
 
+pytestmark = pytest.mark.processes
+
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 
 

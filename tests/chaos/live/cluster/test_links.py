@@ -16,6 +16,8 @@ from quorate.core.wire.ports import free_ports
 from tests.chaos.live.toxiproxy.conftest import echo, halt
 from tests.chaos.live.toxiproxy.support import dialled, rest_of, say
 
+pytestmark = pytest.mark.processes
+
 PAIR = ("a", "b")
 SOON_S = 60.0
 Scenario = Callable[[ProxyLinks, ToxiproxyServer], Awaitable[None]]

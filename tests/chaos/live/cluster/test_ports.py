@@ -7,7 +7,11 @@ import socket
 import subprocess
 import sys
 
+import pytest
+
 from quorate.core.wire.ports import PORT_FIRST, PORT_LAST, free_ports
+
+pytestmark = pytest.mark.processes
 
 # Each of them would begin at the same port.
 TAKES = """

@@ -11,6 +11,8 @@ from quorate.chaos.live.cluster.links import Condition, Links
 from quorate.chaos.live.cluster.relay import Relay, RelayLinks
 from quorate.core.errors import UsageError
 
+pytestmark = pytest.mark.processes
+
 Echo = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 ADDRESSES = {"a": "127.0.0.1:1", "b": "127.0.0.1:2", "c": "127.0.0.1:3"}
 

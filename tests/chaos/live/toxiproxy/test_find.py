@@ -19,6 +19,8 @@ from quorate.chaos.live.toxiproxy.find import (
 )
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 
+pytestmark = pytest.mark.processes
+
 
 def program(folder: Path, name: str, text: str = "exit 0") -> Path:
     folder.mkdir(exist_ok=True)

@@ -15,6 +15,8 @@ from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from tests.chaos.live.toxiproxy.conftest import echo, halt
 from tests.chaos.live.toxiproxy.support import SOON_S, dialled, rest_of, say
 
+pytestmark = pytest.mark.processes
+
 Scenario = Callable[[ToxiproxyServer, str], Awaitable[None]]
 
 
