@@ -34,5 +34,5 @@ def test_each_runner_reports_the_failure_of_its_test(tmp_path):
     command = [sys.executable, "-m", "pytest", "-p", "tests.async_tests", str(file)]
     result = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True, text=True)
     assert "3 failed" in result.stdout
-    for text in ("VirtualLoop", "by a fixture", "3 and asyncio"):
+    for text in ("SharedLoop", "by a fixture", "3 and asyncio"):
         assert f"KeyError: '{text}'" in result.stdout
