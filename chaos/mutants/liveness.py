@@ -11,7 +11,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.raft import leader
-from quorate.core.raft.engine import RaftNode
+from quorate.core.raft.node import RaftNode
 
 
 def _do_nothing(*_: object, **_options: object) -> None:

@@ -19,12 +19,12 @@ from quorate.core.group.pending import Batch, Ended, Pending
 from quorate.core.group.proposer import Proposer
 from quorate.core.raft import compaction
 from quorate.core.raft.driver import OnReadPoint, RaftDriver
-from quorate.core.raft.engine import RaftNode
-from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import WireEntry
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import Message
+from quorate.core.raft.node import RaftNode
+from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from quorate.core.raft.state import Snapshot

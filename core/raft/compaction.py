@@ -11,8 +11,8 @@ from collections.abc import Callable
 
 from quorate.core.clock import Clock
 from quorate.core.errors import CorruptStorage
-from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.journal_records import BASE_INDEX, REPLACE
+from quorate.core.raft.node import RaftNode
 from quorate.core.raft.state import ReplicatedState
 
 FLUSH_INTERVAL_S = 1.0

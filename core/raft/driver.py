@@ -17,8 +17,6 @@ from quorate.core.errors import StorageFull
 from quorate.core.histogram import Histogram
 from quorate.core.raft.compaction import Maintenance, align
 from quorate.core.raft.config import RaftConfig
-from quorate.core.raft.engine import RaftNode
-from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.forwarding import FORWARDED, Forwarder, OnReadPoint
 from quorate.core.raft.hooks import Hooks, Net
@@ -27,6 +25,8 @@ from quorate.core.raft.lag import SLOW_SYNC_S, LagMonitor
 from quorate.core.raft.leadership_transfer import Done
 from quorate.core.raft.members import Change, Configuration
 from quorate.core.raft.messages import MalformedMessage, Message
+from quorate.core.raft.node import RaftNode
+from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.reads import ReadPoints
 from quorate.core.raft.reject_reasons import Refusal
 from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender, SnapshotSweeper

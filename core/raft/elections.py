@@ -16,9 +16,9 @@ Invariants:
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
-from quorate.core.raft.engine_base import CANDIDATE, FOLLOWER, LEADER
 from quorate.core.raft.follower import FollowerRules
 from quorate.core.raft.messages import Message
+from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER
 
 
 class ElectionRules(FollowerRules):

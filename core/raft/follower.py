@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core.raft.engine_base import FOLLOWER, LEADER, EngineBase
 from quorate.core.raft.entries import WireEntry
 from quorate.core.raft.messages import Message
+from quorate.core.raft.node_state import FOLLOWER, LEADER, EngineBase
 
 LEARNER_ACK_SHARE = 0.25
 """A learner acknowledges entries when they fill this much of the leader's send window."""

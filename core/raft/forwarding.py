@@ -18,8 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from quorate.core.clock import Clock
-from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.messages import MalformedMessage, Message
+from quorate.core.raft.node import RaftNode
 from quorate.core.raft.reject_reasons import Refusal
 
 FORWARDED = frozenset({"submit", "submit_refused", "read_index", "read_point"})

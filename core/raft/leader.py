@@ -24,9 +24,9 @@ from quorate.core.errors import (
     QuorateError,
 )
 from quorate.core.raft.elections import ElectionRules
-from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import Message
+from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.reads import ReadDone, ReadRounds
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.core.errors import MembershipRefused, NotCommitted, NotLeader, QuorateError
-from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.leader import LeaderRules
+from quorate.core.raft.node_state import LEADER
 
 Done = Callable[[QuorateError | None], None]
 DEFER_S = 60.0

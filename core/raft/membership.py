@@ -19,10 +19,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from quorate.core.errors import MembershipRefused, NotLeader, OutcomeUnknown
-from quorate.core.raft.engine_base import LEADER
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leadership_transfer import Done, HandoverRules
 from quorate.core.raft.members import Change, Configuration, NotNow, changed
+from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.progress import Mode
 
 FAREWELL_S = 10.0

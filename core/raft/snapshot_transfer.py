@@ -13,8 +13,8 @@ from collections.abc import Callable
 
 from quorate.core import codec
 from quorate.core.errors import StorageFull, UsageError
-from quorate.core.raft.engine import RaftNode
 from quorate.core.raft.messages import MalformedMessage, Message
+from quorate.core.raft.node import RaftNode
 from quorate.core.raft.progress import Mode, Progress, Transfer
 from quorate.core.raft.state import ReplicatedState, Snapshot
 

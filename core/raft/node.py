@@ -15,10 +15,10 @@ from pysyncobj.config import FAIL_REASON
 from pysyncobj.node import Node
 
 from quorate.core.raft import entries
-from quorate.core.raft.engine_base import CANDIDATE, LEADER, ROLE_NAMES
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.membership import MembershipRules
 from quorate.core.raft.messages import Message, check_shape
+from quorate.core.raft.node_state import CANDIDATE, LEADER, ROLE_NAMES
 from quorate.core.raft.progress import Mode
 from quorate.core.raft.reject_reasons import Refusal
 
