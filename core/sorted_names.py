@@ -66,9 +66,7 @@ class SortedNames:
     # --- queries ----------------------------------------------------------------------------------
 
     def above(self, after: str, prefix: str = "") -> Iterator[str]:
-        """Yield the names after `after` that start with `prefix`. Do not modify the set
-        meanwhile.
-        """
+        """Yield the names with `prefix` after `after`. Do not modify the set meanwhile."""
         first = max(after, prefix)
         at = self._chunk_of(first)
         place = bisect_left(self._chunks[at], first)
@@ -81,9 +79,7 @@ class SortedNames:
             place = 0
 
     def count(self, prefix: str) -> int:
-        """Count the names that start with `prefix`, scanning only the first and last chunk of
-        them.
-        """
+        """Count the names that start with `prefix`, scanning only their first and last chunk."""
         found = 0
         for at in range(self._chunk_of(prefix), len(self._chunks)):
             chunk = self._chunks[at]

@@ -28,9 +28,7 @@ class Parent(NamedTuple):
 
 
 def read_parent(text: object) -> Parent | None:
-    """Parse a `traceparent`, or return None. For later versions, read only the version 00
-    fields.
-    """
+    """Parse the version 00 fields of a `traceparent`, or return None."""
     if not isinstance(text, str) or len(text) > HEADER_CHARS_MAX:
         return None
     found = _PARENT.fullmatch(text.strip(" \t"))

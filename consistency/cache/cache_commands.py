@@ -58,9 +58,7 @@ class Flights:
         self._releasing: set[asyncio.Task[None]] = set()
         self._closed = False
         self.live: set[bytes] = set()
-        """IDs of the computations that are running here. Other flights of this host are
-        released.
-        """
+        """IDs of the computations running here. Other flights of this host are released."""
 
     async def lease(self) -> Lease:
         """Return the lease for this host's computations, granting a new one if necessary."""

@@ -57,9 +57,7 @@ class CacheOptions:
     value_bytes_max: int = VALUE_BYTES_MAX
     level: Level = "linearizable"
     lease_s: float = 3.0
-    """The lease of a computing host. If the host dies, another caller takes over when it
-    expires.
-    """
+    """The lease of a computing host. Another caller takes over when it expires."""
     sweep_grace_s: float = 5.0
     """How long other hosts wait for the computing host to remove an expired entry."""
 

@@ -45,9 +45,7 @@ class Replicated:
     digests: list[Operation] = field(default_factory=list[Operation])
 
     def drop_early(self) -> bool:
-        """Drop final reads that began before the last update ended. Return whether there were
-        any.
-        """
+        """Drop final reads that began before the last update ended. Return whether any did."""
         last = max((op.ended for op in self.updates if op.outcome == "ok"), default=-1)
         count = len(self.finals) + len(self.digests)
         self.finals = [op for op in self.finals if op.invoked > last]

@@ -101,9 +101,7 @@ class Graph:
     def cycle(
         self, firsts: Iterable[Edge], allowed: Callable[[Edge], bool], tries_max: int
     ) -> list[Edge] | None:
-        """Return the shortest cycle found that starts with one of `firsts` and uses allowed
-        edges.
-        """
+        """Return the shortest cycle found over allowed edges that starts in `firsts`."""
         best: list[Edge] | None = None
         for number, first in enumerate(firsts):
             if number >= tries_max:

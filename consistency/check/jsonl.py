@@ -28,9 +28,7 @@ KNOWN = frozenset(FIELDS)
 
 
 def dump(event: Event) -> str:
-    """Encode an event as one line with its newline. Raises `MalformedHistory` if JSON cannot hold
-    it.
-    """
+    """Encode an event as a JSON line with its newline, or raise `MalformedHistory`."""
     body: dict[str, Any] = {"type": event.type, "process": event.process, "time": event.time}
     for name in ("f", "key", "value", "witness", "dot", "level", "session", "host", "error"):
         value = getattr(event, name)

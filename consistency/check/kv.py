@@ -152,9 +152,7 @@ class KeyValue:
         return found, False
 
     def removable(self, operations: Sequence[Operation]) -> Rounds:
-        """Offer reads for removal first. If the history is `_plain`, then offer unobserved
-        writes.
-        """
+        """Offer reads for removal, then unobserved writes if the history is `_plain`."""
         compiled = self.compile(operations)
         used = {op.id for op in compiled.operations}
         looked = [op for op, r in zip(compiled.operations, compiled.reads, strict=True) if r]

@@ -64,9 +64,7 @@ class Register:
     def _codes(
         self, operations: Sequence[Operation], numbers: Numbers
     ) -> tuple[list[Operation], list[RegisterCode]]:
-        """Encode the operations, omitting failed ones, unknown reads and unobserved unknown
-        writes.
-        """
+        """Encode all but failed operations, unknown reads and unobserved unknown writes."""
         pairs = [(op, code(op, numbers)) for op in operations if _matters(op)]
         if any(c[0] == KEPT for _, c in pairs):
             seen = None

@@ -78,9 +78,7 @@ class Session:
 
 @dataclass(slots=True)
 class Written:
-    """A write, and the number of obligations that its session had when it began (-1 before
-    that).
-    """
+    """A write, and its session's number of obligations when it began (-1 before that)."""
 
     op: Operation
     session: str
@@ -108,9 +106,7 @@ def check(history: History) -> Verdict:
 
 
 class _Checker:
-    """Processes writes from their invocation, since they can be seen from then, and reads at the
-    end.
-    """
+    """Processes writes at their invocation, when they become visible, and reads at their end."""
 
     def __init__(self, history: History) -> None:
         self.sight = VersionVectors(history.operations)

@@ -92,7 +92,5 @@ class LogPort(Protocol):
         ...
 
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
-        """Call `listener(store, key)` after changes under `prefix`. Return an unsubscribe
-        function.
-        """
+        """Call `listener(store, key)` on changes under `prefix`. Return how to unsubscribe."""
         ...

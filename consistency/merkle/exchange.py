@@ -136,9 +136,7 @@ class Exchange:
                     session.end("the peer disconnected")
 
     def on_message(self, peer: str, message: Message) -> None:
-        """Handle a message. Raises `UsageError` if it is malformed; the caller must close the
-        link.
-        """
+        """Handle a message. After `UsageError` (malformed), the caller must close the link."""
         if not self._running:
             return
         try:

@@ -95,9 +95,7 @@ class Data(Protocol):
     def absorb_part(
         self, entry: list[Any], size_bytes: int, done: Callable[[Absorbed], None]
     ) -> None:
-        """Accept a part that is not the last. It may be buffered, so `done` does not imply a
-        sync.
-        """
+        """Accept a non-final part. It may be buffered, so `done` does not imply a sync."""
         ...
 
     def barrier(self, done: Callable[[], None]) -> None:

@@ -80,9 +80,7 @@ class ExchangeResponder:
         self.answered += 1
 
     def _reply_states(self, body: dict[str, Any], reply: Reply) -> None:
-        """Reply once the states are on disk. Otherwise a crash could cause their dots to be
-        reused.
-        """
+        """Reply once the states are on disk, so that no crash lets their dots be reused."""
         if body["states"]:
             self._data.barrier(lambda: reply(body))
         else:

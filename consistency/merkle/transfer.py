@@ -204,9 +204,7 @@ class SendStep:
 
 
 class SyncStep:
-    """The last step. Both hosts sync, so that neither drops data that the other has only in
-    memory.
-    """
+    """The last step: both hosts sync, so neither drops what the other has only in memory."""
 
     what = "sync"
 

@@ -78,9 +78,7 @@ class ReplicaConfig:
     flush_pause_s: float = 0.01
     """The pause between two slices, unless a caller waits or `flush_keys` keys are unflushed."""
     busy_keys: int = 2_000
-    """With this many unflushed keys, periodic exchanges are postponed, as they would hash them
-    all.
-    """
+    """This many unflushed keys postpone periodic exchanges, which would hash them all."""
     cache_keys_max: int = 200_000
     """The number of unmodified key states of each store that stay in memory."""
     batch_updates_max: int = 4_000

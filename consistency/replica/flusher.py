@@ -106,9 +106,7 @@ class Flusher:
             self.flush(None)
 
     def flush(self, done: Done | None) -> None:
-        """Write all synced updates to the states on disk, then call `done` with an error or
-        None.
-        """
+        """Write all synced updates to the states on disk, then call `done(error or None)`."""
         if self._running:
             self._again = True
             if done is not None:

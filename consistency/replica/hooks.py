@@ -40,9 +40,7 @@ class ReplicaHooks:
         """There is new information about a member's freshness or lag."""
 
     def on_gap(self, peer: str) -> None:
-        """The peer's log no longer has updates that this host needs, so anti-entropy is
-        required.
-        """
+        """The peer's log lacks updates that this host needs, so anti-entropy is required."""
 
     def on_problem(self, text: str) -> None:
         """Report a non-fatal problem to the operator."""

@@ -41,9 +41,7 @@ class KeyOrder:
         self._held = held
         self._together = lives_together(store)
         self._fresh: dict[str, dict[str, None]] = {}
-        """In an internal store, the unflushed keys, grouped by their part before the first
-        slash.
-        """
+        """The unflushed keys of an internal store, by their part before the first slash."""
         self._names: SortedNames | None = None
         self._at = held.prefix
         self._complete = False

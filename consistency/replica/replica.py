@@ -312,9 +312,7 @@ class StoreReplica(ReplicaParts):
 
     @property
     def pinned(self) -> Callable[[str, str], bool]:
-        """Given (store, key), whether the tombstone must be kept because it hides a strong
-        value.
-        """
+        """Given (store, key), whether the tombstone hides a strong value and must be kept."""
         return self.merger.pinned
 
     @pinned.setter
@@ -346,9 +344,7 @@ class StoreReplica(ReplicaParts):
         return self.outgoing.first_lacking(host)
 
     def refuse_updates(self, *, refuse: bool) -> None:
-        """Start or stop rejecting updates with `Unavailable`, because this host has left the
-        ring.
-        """
+        """Set whether updates raise `Unavailable` because this host has left the ring."""
         self.writer.leaving = Unavailable(LEAVING) if refuse else None
 
     def settle(self, keys_max: int | None = None) -> bool:

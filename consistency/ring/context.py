@@ -23,9 +23,7 @@ class MoverHooks:
     """The callbacks from a mover to its host. They must not raise."""
 
     def on_ready(self, epoch: int) -> None:
-        """This host has all shards that it gained under this ring, and should tell the
-        coordinator.
-        """
+        """This host has all shards gained under this ring, and should tell the coordinator."""
 
     def on_report(self, report: Report) -> None:
         """An exchange with a peer ended."""

@@ -124,9 +124,7 @@ class StoreContext(ReplicaHooks):
         self.conflict_listeners: dict[str, Callable[[Conflict], None]] = {}
         """By store."""
         self.sync_needed: Callable[[str], None] = _nobody
-        """Requests an anti-entropy exchange with a peer whose log lacks updates that this host
-        needs.
-        """
+        """Requests anti-entropy with a peer whose log lacks updates that this host needs."""
         self.ready: Callable[[int, int], bool] = _everything
         """(partition, replica count): whether this host has all of that shard."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
@@ -349,9 +347,7 @@ class StoreContext(ReplicaHooks):
         return self.watcher.on_changed
 
     def listen(self, store: str, prefix: str, listener: Listener) -> Callable[[], None]:
-        """Call `listener(store, key)` after changes under `prefix`. Return an unsubscribe
-        function.
-        """
+        """Call `listener(store, key)` on changes under `prefix`. Return how to unsubscribe."""
         listeners = self._listeners.setdefault(store, Prefixes())
         this = partial(listener)  # a distinct object, so that one listener can register twice
         listeners.add(prefix, this)

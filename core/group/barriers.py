@@ -117,9 +117,7 @@ class Barrier:
                 raise Timeout(f"{self._rows.what}: {text}") from None
 
     async def _attend(self, party: str | None, outcome: OutcomeTracker) -> int | None:
-        """Wait under one lease. Return the position in the row `round`, or None if the lease
-        ends.
-        """
+        """Wait under one lease. Return the position in `round`, or None if the lease ends."""
         claims, rows = self._claims, self._rows
         await claims.wait_left(KIND, self.name)  # a retry must not count its own earlier row
         await self._with_retries(lambda: rows.read("local"))

@@ -13,9 +13,7 @@ from quorate.core.errors import QuorateError
 
 
 class CancelScope:
-    """A cancellable block. One task enters and leaves it, and any code on its loop can `trip`
-    it.
-    """
+    """A cancellable block of one task. Any code on that task's loop can `trip` it."""
 
     def __init__(self) -> None:
         self._task: asyncio.Task[object] | None = None

@@ -56,9 +56,7 @@ class Claims:
         self.name = name
         self.gatherings: dict[tuple[str, int], LocalParties] = {}
         self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
-        """For each lock, the revision and the wait of the last local sharer that joined the
-        queue.
-        """
+        """By lock, the revision and the wait of the last local sharer to join the queue."""
         self.ttl_s = ttl_s
         self.group = group
         self.leases = leases
@@ -68,17 +66,13 @@ class Claims:
         self._leaving: dict[asyncio.Task[bool], tuple[str, str]] = {}
 
     def leave(self, kind: str, name: str, task: asyncio.Task[bool] | None) -> None:
-        """Track the release of a claim that the group may have granted. `task` ends once it is
-        gone.
-        """
+        """Track the release of a possibly granted claim. `task` ends once it is gone."""
         if task is not None:
             self._leaving[task] = (kind, name)
             task.add_done_callback(lambda _: self._leaving.pop(task, None))
 
     async def wait_left(self, kind: str, name: str) -> bool:
-        """Wait for the pending releases of this lock or election. Return False if there were
-        none.
-        """
+        """Wait for this lock's or election's pending releases. Return False if it had none."""
         leaving = [task for task, claim in self._leaving.items() if claim == (kind, name)]
         if leaving:
             await asyncio.wait(leaving)

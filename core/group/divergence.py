@@ -63,9 +63,7 @@ class DigestWatch:
     """True if a majority of the voters differ, so this host's state is the wrong one."""
 
     def on_report(self, peer: str, report: Report, applied_index: int, own: bytes | None) -> None:
-        """Handle a report. `own` is this host's digest at `report.index`, or None if
-        unavailable.
-        """
+        """Handle a report. `own` is this host's digest at `report.index`, if available."""
         view = self.peers.setdefault(peer, PeerView())
         if report.index > applied_index:
             if view.ahead is None:
@@ -216,9 +214,7 @@ class DigestExchange:
         return True
 
     def on_applied(self, index: int) -> None:
-        """Compare the stored reports whose index has been reached. Called for every applied
-        entry.
-        """
+        """After each applied entry, compare the stored reports whose index is reached."""
         if index < self._wanted_at:
             return
         self._wanted_at = NEVER

@@ -176,9 +176,7 @@ class IdempotentProposer:
             )
 
     async def first(self, thing: str, request_id: str, value: Any, timeout: float | None) -> Any:
-        """Record `value` under the request ID, and return the value that its first call
-        recorded.
-        """
+        """Record `value` under the request ID, and return what its first call recorded."""
         data = codec.encode_value(value)
         ways = (
             commands.put(VALUE, data, ns=NAMESPACE),
@@ -210,9 +208,7 @@ class IdempotentProposer:
         return max(0.0, until - self._transport.clock.monotonic())
 
     async def begin(self, left_s: float) -> None:
-        """Prepare the group for request IDs. On a client this does nothing, because its host does
-        it.
-        """
+        """Prepare the group for request IDs. A client leaves this to its host."""
 
 
 class HostIdempotentProposer(IdempotentProposer):
@@ -242,9 +238,7 @@ class HostIdempotentProposer(IdempotentProposer):
         return None if answer is None else _first_value(answer, request_id)
 
     async def begin(self, left_s: float) -> None:
-        """Record in the log that all members support request IDs, unless that is already
-        recorded.
-        """
+        """Record once in the log that all members support request IDs."""
         if self._may:
             return
         if self._versions.why_not(commands.REQUESTS_VERSION):

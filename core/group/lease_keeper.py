@@ -106,9 +106,7 @@ class LeaseKeeper:
             self._sweep()
 
     def on_keepalive(self, peer: str, args: list[Any], reply: Reply) -> None:
-        """Handle `[[lease, ...]]`. Reply with the renewed leases; the others have ended
-        permanently.
-        """
+        """Handle `[[lease, ...]]`. Reply with those renewed; the others have ended for good."""
         (wanted,) = args
         if not isinstance(wanted, list) or len(cast(list[Any], wanted)) > LEASES_PER_MESSAGE_MAX:
             raise ValueError("leases")

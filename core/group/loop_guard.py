@@ -48,9 +48,7 @@ class OwnLoop:
         return self._loop.create_future()
 
     def create_task(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
-        """Create a task on this loop. If `check` fails, close the coroutine and raise
-        `UsageError`.
-        """
+        """Create a task on this loop, or close the coroutine if `check` raises."""
         if _get_running_loop() is not self._loop:
             try:
                 self._check_in_detail()

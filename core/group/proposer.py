@@ -207,9 +207,7 @@ class Proposer:
     # --- sending ----------------------------------------------------------------------------------
 
     def take(self, now: float) -> list[Batch]:
-        """Return the batches to send now, oldest first. There are none without a leader or during a
-        backoff.
-        """
+        """Return the batches to send, oldest first: none without a leader or in a backoff."""
         if self.leader is None or now < self.hold_until or not (self.again or self.waiting):
             return []
         session = self._open_session()
@@ -311,9 +309,7 @@ class Proposer:
 
     @property
     def ack_low(self) -> int:
-        """The lowest sequence that is waiting for its result. All lower ones are settled or
-        abandoned.
-        """
+        """The lowest sequence that awaits its result. Lower ones are settled or abandoned."""
         for sequence in self.inflight:
             return sequence
         return self.session.next_sequence if self.session is not None else 1
@@ -323,9 +319,7 @@ class Proposer:
     def on_results(
         self, results: Iterable[tuple[int, int, Any]], now: float
     ) -> list[tuple[Pending, Any]]:
-        """Take newly applied results of all sessions, and return this session's commands in
-        order.
-        """
+        """Take all sessions' new results, and return this session's commands in order."""
         if self.session is None:
             return []
         mine = self.session.id
@@ -418,9 +412,7 @@ class Proposer:
         return ended
 
     def on_leader(self, leader: str | None, now: float) -> None:
-        """Resend all unanswered commands to the new leader, because the old one may have lost
-        them.
-        """
+        """Resend all unanswered commands, because the old leader may have lost them."""
         if leader is None and self.leader is not None:
             self.no_leader_since = now
         self.leader = leader
@@ -431,9 +423,7 @@ class Proposer:
             self.resend_all()
 
     def resend_all(self) -> None:
-        """Resend all unanswered commands, after a leader change or a snapshot that skipped
-        entries.
-        """
+        """Resend all unanswered commands, after a leader change or an installed snapshot."""
         self.again.update(self.inflight)
 
     def on_sweep(self, now: float) -> Ended:

@@ -209,9 +209,7 @@ class Reads:
         self._waiting = {**round_.members, **self._waiting}
 
     def _give_up(self, round_: _Round) -> None:
-        """Move the round's reads to the next round, which is valid for them because it starts
-        later.
-        """
+        """Move the round's reads to the next round, which is valid because it starts later."""
         del self._rounds[round_]
         self._waiting = {**round_.members, **self._waiting}
 

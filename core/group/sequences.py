@@ -62,9 +62,7 @@ class Numbers:
         return self._given
 
     def _is_used_up(self) -> bool:
-        """Return whether a new block is needed. After a restore, the old one may be reserved
-        again.
-        """
+        """Return whether a new block is needed. A restore may have freed the old one."""
         return self._given == self._last or self._fetched_in != self._transport.group_changes
 
     async def _fetch(self, seconds: float) -> None:

@@ -79,9 +79,7 @@ class Submitter:
         )
         self._flush_planned = False
         self.latency = Histogram()
-        """The time from a call to its result. All commands of an entry count as its oldest
-        command.
-        """
+        """The time from a call to its result, taken from the oldest command of each entry."""
         deadlines.watch(self)
 
     def use_encoder(self, encode: EncodeBatch) -> None:
@@ -102,9 +100,7 @@ class Submitter:
             raise
 
     def submit_nowait(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Pending:
-        """Queue `command`. The result arrives at `pending.waiter`. Raises `Overloaded` or
-        `Stopped`.
-        """
+        """Queue `command`, or raise `Overloaded` or `Stopped`. Its waiter gets the result."""
         now = self._clock.monotonic()
         deadline = now + timeout_s
         pending = Pending(

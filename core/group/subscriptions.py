@@ -47,9 +47,7 @@ class Subscription:
         return self._following or self._all.revision + 1
 
     async def wait(self) -> None:
-        """Wait for an event. Also returns, without events, after a snapshot or when the host
-        stops.
-        """
+        """Wait for an event, an installed snapshot, or the host's stop."""
         await self._woken
 
     def take(self, event: Event) -> None:
@@ -162,9 +160,7 @@ class Subscriptions:
         return False
 
     def on_snapshot_installed(self) -> None:
-        """Wake all subscribers after entries were skipped, so that they reread from their
-        cursors.
-        """
+        """Wake all subscribers after skipped entries, so they reread from their cursors."""
         for one in self._everyone():
             one.end()
             one.wake()

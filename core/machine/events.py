@@ -95,9 +95,7 @@ class EventLog:
         self._ring_events = 0
         self._ring_bytes = 0
         self._open: list[Any] = []
-        """The events of the open row. The next two attributes are their encodings and total
-        size.
-        """
+        """The open row's events. The next two attributes are their encodings and total size."""
         self._open_records: list[bytes] = []
         self.open_bytes: int = meta.get("events_open_bytes", 0)
         if self.open_bytes:

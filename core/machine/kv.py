@@ -102,9 +102,7 @@ class KvSpace:
         return answers
 
     def delete(self, command: list[Any]) -> Result:
-        """Return `[revision, previous version]`. A missing key gives version 0 and no new
-        revision.
-        """
+        """Return `[revision, previous version]`. A missing key gives 0 and no new revision."""
         _, _, ns, key, expected = command
         fx = self._fx
         stored = stored_key(ns, key)
@@ -303,9 +301,7 @@ class KvSpace:
     def range(
         self, ns: str, start: str, stop: str | None, limit: int, *, reverse: bool = False
     ) -> list[KvRecord]:
-        """Return a namespace's records with start <= key < stop, or to its end if `stop` is
-        None.
-        """
+        """Return a namespace's records with start <= key < stop. None means no `stop`."""
         low = stored_key(ns, start)
         high = ns.encode() + b"\1" if stop is None else stored_key(ns, stop)
         skip = len(ns.encode()) + 1

@@ -97,9 +97,7 @@ class LeaseClock:
             heapify(self._heap)
 
     def keepalive(self, lease: int, now: float) -> bool:
-        """Restart the lease's TTL. Return False if it is unknown or its expiry has been
-        proposed.
-        """
+        """Restart the lease's TTL. Return False if it is unknown or its expiry is proposed."""
         running = self._running.get(lease)
         if running is None or running.proposed:
             return False

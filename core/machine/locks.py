@@ -164,9 +164,7 @@ def holding(line: Iterable[Claimant]) -> Iterator[Claimant]:
 
 
 class Queues:
-    """All locks, or all elections. `kind` prefixes their events, and `thing` is their attachment
-    kind.
-    """
+    """All locks, or all elections. `kind` prefixes their events."""
 
     __slots__ = ("_attachments", "_fx", "_kept", "_kind", "_table", "_thing", "count")
 

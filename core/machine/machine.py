@@ -274,9 +274,7 @@ class Machine(MachineReads):
             applied.append((session_id, sequence, result))
 
     def _put_together(self, session: Session, commands: list[list[Any]], applied: Applied) -> bool:
-        """The fast path for a batch of plain puts. Returns False, changing nothing, for other
-        batches.
-        """
+        """The fast path for plain puts. For other batches, change nothing and return False."""
         first, op, count = commands[0][0], commands[0][1], len(commands)
         if op not in (ops.PUT, ops.PUT_STAMPED) or not plain_puts(commands, op):
             return False

@@ -217,9 +217,7 @@ class MachineReads(AgentReads):
     def elections(
         self, prefix: str = "", *, limit: int = READ_RECORDS, after: str = ""
     ) -> list[ElectionRecord]:
-        """Return the elections with a leader, after `after` and starting with `prefix`, in
-        order.
-        """
+        """Return, in order, the elections after `after` that have `prefix` and a leader."""
         start, stop = _span(prefix, after)
         return [_election(name, line) for name, line in self._elections.scan(start, stop, limit)]
 
@@ -254,9 +252,7 @@ class MachineReads(AgentReads):
         return *cut(rows, limit), self.revision
 
     def names_count(self, prefix: str = "") -> int:
-        """Count the registered names that start with `prefix`. Without a prefix, no scan is
-        needed.
-        """
+        """Count the registered names that start with `prefix`. An empty one needs no scan."""
         return self._names.count_prefix(prefix)
 
     # --- cluster time -----------------------------------------------------------------------------
@@ -351,9 +347,7 @@ class MachineReads(AgentReads):
         return self._digest.value
 
     def digest_at(self, index: int) -> bytes | None:
-        """Return the digest at one of the last 1024 applied indexes, or None for any other
-        index.
-        """
+        """Return the digest at one of the last 1024 applied indexes, or else None."""
         return self._digest.back(self.applied_index - index)
 
     def statistics(self) -> dict[str, object]:

@@ -24,17 +24,13 @@ class LeaseRecord(NamedTuple):
     id: int
     ttl_ms: int
     generation: int
-    """The revision of the grant. It keeps an expiry of an earlier lease with this ID from
-    applying.
-    """
+    """The revision of the grant, which guards against the expiry of an earlier grant."""
     attached: int
     """The number of attached items."""
 
 
 class Claimant(NamedTuple):
-    """A holder or waiter: its lease, its identity within that lease, and its value in an
-    election.
-    """
+    """A holder or waiter: its lease, its identity in that lease, and its election value."""
 
     lease: int
     owner: bytes
@@ -90,9 +86,7 @@ class AgentRecord(NamedTuple):
     host: str
     """The ID of the agent's host, or "" while it is unplaced."""
     lease: int
-    """The host's lease, or 0 while the agent is unplaced. If the lease has ended, no host runs
-    it.
-    """
+    """The host's lease, or 0 while the agent is unplaced. No host runs it once that ends."""
     status: str
     """`starting` (until `on_start` finishes), `placed`, `unplaced` or `failed`."""
     kind: str

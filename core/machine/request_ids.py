@@ -89,9 +89,7 @@ class RequestIds:
             self._fx.put(REQUESTS, row, total.to_bytes(8, "big"))
 
     def once(self, command: list[Any]) -> Result:
-        """Return `[revision, index, term, result]`, with the position and result of the first
-        run.
-        """
+        """Return `[revision, index, term, result]`, with the first run's position and result."""
         sequence, _, request, shape, inner = command
         fx = self._fx
         recorded = self.find(request)

@@ -123,9 +123,7 @@ class Sessions:
         return len(self._all)
 
     def use(self, id_: int, ack_low: int) -> Session | None:
-        """Return the session, after marking it as used and applying the client's
-        acknowledgement.
-        """
+        """Mark the session as used, apply the client's acknowledgement, and return it."""
         session = self._all.get(id_)
         if session is None:
             return None
@@ -140,9 +138,7 @@ class Sessions:
         return session
 
     def are_new(self, id_: int, first: int, stop: int, room: int) -> bool:
-        """Return whether these sequences are certainly new, and `room` more results certainly
-        fit.
-        """
+        """Return whether it is certain that these sequences are new and `room` results fit."""
         session = self._all.get(id_)
         return (
             session is not None

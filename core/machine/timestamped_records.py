@@ -52,9 +52,7 @@ def _stamp_over(row: bytes, stamp: int) -> tuple[int, int, int, int]:
 
 
 def read_stamped(data: bytes) -> tuple[int, bytes | None]:
-    """Decode a record into (stamp, value). Returns (0, None) for bytes that another command
-    wrote.
-    """
+    """Decode a record into (stamp, value), or (0, None) if another command wrote it."""
     try:
         record: object = codec.loads(data)
     except codec.Malformed:

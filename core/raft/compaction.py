@@ -95,9 +95,7 @@ class Maintenance:
         self._on_flushed(error)
 
     def _drop(self) -> None:
-        """Drop one slice of the entries that the durable state covers, keeping the trailing
-        ones.
-        """
+        """Drop one slice of the entries that the durable state covers, but not the latest."""
         journal, settings = self._engine.journal, self._engine.settings
         keep, slack = settings.trailing_entries, settings.compact_slack_entries
         if journal.bytes_since_base > settings.trailing_bytes_max:

@@ -43,9 +43,7 @@ SYNC_OVERDUE_S = 0.05
 
 
 class RaftDriver:
-    """One running Raft member. Call its methods only from the owning thread. None of them
-    blocks.
-    """
+    """One running Raft member. Only the owning thread may call its methods, and none blocks."""
 
     def __init__(
         self,
@@ -185,9 +183,7 @@ class RaftDriver:
             self.forwarding.submit(leader, batch, on_refused)
 
     def read_index(self, done: OnReadPoint) -> None:
-        """Call `done(index, None)` once this host has applied everything committed before this
-        call.
-        """
+        """Call `done(index, None)` once this host has applied all that is committed now."""
         leader = self.engine.leader
 
         def point(index: int | None) -> None:
@@ -229,9 +225,7 @@ class RaftDriver:
         self.wake()
 
     def found(self, configuration: Configuration, *, stand: bool) -> None:
-        """Bootstrap an empty log with a group's first configuration. `stand` starts an election
-        now.
-        """
+        """Bootstrap an empty log with a configuration. `stand` starts an election now."""
         self.engine.found(configuration, stand=stand)
         self.wake()
 
@@ -241,9 +235,7 @@ class RaftDriver:
         self.wake()
 
     def compact(self, keep_entries: int = 0) -> None:
-        """Flush the state and drop the log entries that it covers, except the last
-        `keep_entries`.
-        """
+        """Flush the state and drop the entries that it covers, except `keep_entries`."""
         self.maintenance.compact(keep_entries)
         self._housekeep_at = 0.0
         self.wake()
@@ -340,9 +332,7 @@ class RaftDriver:
             self.engine.on_notice(why or "the disk accepts writes again")
 
     def _apply(self) -> None:
-        """Apply a bounded amount of the committed, locally durable entries, then serve waiting
-        reads.
-        """
+        """Apply a slice of the committed, locally durable entries, then serve waiting reads."""
         engine, journal, state = self.engine, self.journal, self.state
         last = min(engine.commit_index, journal.durable_last)
         first = engine.applied_index + 1
@@ -435,9 +425,7 @@ class RaftDriver:
         self.wake()
 
     def _install(self, snapshot: Snapshot, generation: str) -> None:
-        """Record a verified snapshot in the journal. `_finish_install` runs once that is
-        durable.
-        """
+        """Record a verified snapshot in the journal. `_finish_install` follows the flush."""
         try:
             self.engine.install_snapshot(
                 snapshot.index, snapshot.term, snapshot.configuration, generation

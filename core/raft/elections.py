@@ -77,9 +77,7 @@ class ElectionRules(FollowerRules):
 
     @property
     def _may_stand(self) -> bool:
-        """Whether this host may campaign. It needs disk space, and a log with all applied
-        entries.
-        """
+        """Whether this host may campaign. It needs disk space, and all applied entries."""
         whole = self.applied_index <= self.journal.last_index
         return (self.is_voter or self._is_leaving()) and not self.storage_full and whole
 
@@ -236,9 +234,7 @@ class ElectionRules(FollowerRules):
     # --- leadership transfer and removal, the receiver's side -------------------------------------
 
     def _on_timeout_now(self, peer: str, message: Message) -> None:
-        """Campaign immediately, without a pre-vote, because the leader is transferring
-        leadership.
-        """
+        """Campaign at once, without a pre-vote, because the leader is handing over."""
         if "resigned" in message and self.defers:
             return
         if message["term"] == self.term and self.leader == peer and self._may_stand:

@@ -9,9 +9,7 @@ Entry = tuple[bytes, int, int]
 
 
 class EntryCache:
-    """The consecutive entries from `first` to the end of the log, limited to `bytes_max` if
-    durable.
-    """
+    """The entries from `first` to the end of the log, limited to `bytes_max` if durable."""
 
     def __init__(self, bytes_max: int) -> None:
         self.first = 0

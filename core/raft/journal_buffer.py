@@ -71,9 +71,7 @@ class JournalBuffer:
         return sum(len(value or b"") for _, name, _, value in self.changes if name == table)
 
     def take(self, last: int, durable: tuple[int, int]) -> Flight:
-        """Start the next flush. `last` is the newest entry, and `durable` is the disk's (seq,
-        last).
-        """
+        """Start a flush. `last` is the newest entry, and `durable` the disk's (seq, last)."""
         drops, self.drops = self.drops, []
         if self._ahead:
             return Flight(*durable, drops, [], makes_room=True)

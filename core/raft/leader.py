@@ -62,9 +62,7 @@ class LeaderRules(ElectionRules):
         self.progress: dict[str, Progress] = {}
         self.reads = ReadRounds()
         self._appends: dict[int, tuple[Message, int]] = {}
-        """This turn's messages and their sizes, by first index. Followers share them, so that each
-        is encoded once.
-        """
+        """This turn's messages and sizes by first index, shared so each is encoded once."""
         super().__init__(**options)
 
     # --- gaining and losing leadership ------------------------------------------------------------
@@ -315,9 +313,7 @@ class LeaderRules(ElectionRules):
         self._heard_from(peer, now)
 
     def _commit_by_majority(self) -> None:
-        """Commit what a majority of voters has on disk, up to an entry of this term (Raft
-        5.4.2).
-        """
+        """Commit what a majority has on disk, up to an entry of this term (Raft 5.4.2)."""
         matches: list[int] = []
         for voter in self.configuration.voters:
             if voter == self.host_id:
@@ -352,9 +348,7 @@ class LeaderRules(ElectionRules):
                 done(index)
 
     def ask_read_point(self, done: ReadDone) -> None:
-        """Call `done(index)` once a majority confirms this leader, or `done(None)` if it does not
-        lead.
-        """
+        """Call `done(index)` once a majority confirms this leader, or else `done(None)`."""
         if self.role != LEADER:
             done(None)
         else:

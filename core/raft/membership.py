@@ -221,9 +221,7 @@ class MembershipRules(HandoverRules):
         )
 
     def _may_answer(self, voter: str, after: Configuration) -> bool:
-        """Return whether `voter` was heard recently, and not from a folder that `after`
-        excludes.
-        """
+        """Return whether `voter` was heard recently, from a folder that `after` allows."""
         if voter == self.host_id:
             return True
         known = self.progress[voter]

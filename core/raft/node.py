@@ -164,9 +164,7 @@ class RaftNode(MembershipRules):
     def submit(
         self, batch: bytes, on_refused: Callable[[Refusal], None], origin: str | None = None
     ) -> None:
-        """Queue a command batch for this leader's log. `origin` is the host that forwarded it, if
-        any.
-        """
+        """Queue a command batch for the log. `origin` is the host that forwarded it, if any."""
         refusal = self._refusal(batch)
         if refusal is not None:
             on_refused(refusal)

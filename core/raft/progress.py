@@ -112,9 +112,7 @@ class Progress:
     # --- replies ----------------------------------------------------------------------------------
 
     def on_match(self, match: int) -> bool:
-        """Record that the follower has everything up to `match` on disk. Return whether that is
-        new.
-        """
+        """Record that the follower's disk has all up to `match`. Return whether that is new."""
         while self.in_flight and self.in_flight[0][0] <= match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
         is_new = match > self.match

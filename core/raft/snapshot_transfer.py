@@ -237,9 +237,7 @@ class SnapshotReceiver:
             self._on_verified(snapshot, generation)
 
     def installed(self, snapshot: Snapshot) -> None:
-        """Report the install, once the journal's record is durable and the state has been
-        switched.
-        """
+        """Report the install, once its record is durable and the state has been switched."""
         self._preparing = None
         self._answer(snapshot, "installed", snapshot.size)
 

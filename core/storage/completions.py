@@ -54,9 +54,7 @@ class Answers:
         return True
 
     def wait(self, wait_s: float | None = None) -> None:
-        """Run one callback, waiting up to `wait_s` seconds for it, or indefinitely if that is
-        None.
-        """
+        """Run one callback, waiting up to `wait_s` seconds for it. None means no limit."""
         try:
             answer = self._left.get(timeout=wait_s)
         except Empty:

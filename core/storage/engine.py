@@ -112,9 +112,7 @@ class LogEngine(Protocol):
         reverse: bool = False,
         limit: int | None = None,
     ) -> list[Record]:
-        """Return up to `limit` committed records with start <= key < stop, in key order or
-        reversed.
-        """
+        """Return up to `limit` committed records with start <= key < stop, sorted by key."""
         ...
 
     def size_bytes(self, table: str) -> int:

@@ -13,7 +13,5 @@ from quorate.core import platform
 
 
 def file_mark(path: Path) -> str:
-    """Return an existing file's mark. The creation time is 0 where the system does not record
-    it.
-    """
+    """Return an existing file's mark. The creation time is 0 if the system lacks it."""
     return f"{path.stat().st_ino:x}.{platform.birth_time_ns(path):x}"

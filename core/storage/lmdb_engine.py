@@ -196,9 +196,7 @@ class LmdbEngine:
             self._submit(writer)
 
     def _submit(self, writer: LmdbWriter) -> None:
-        """Pass the transaction to the storage thread, or replay it on a larger map if it
-        overflowed.
-        """
+        """Pass the transaction to the storage thread, or replay it if the map must grow."""
         if writer.overflowed:
             self._committer.abort(writer.transaction, self._answer(self._replay))
         else:
@@ -209,9 +207,7 @@ class LmdbEngine:
                 self._call_later(_WATCH_S, self._watch)
 
     def _watch(self) -> None:
-        """Poll every millisecond, so that a busy loop cannot starve the storage thread for
-        longer.
-        """
+        """Poll every millisecond, so that a busy loop cannot starve the storage thread."""
         self.poll()
         self._watched = self._in_flight is not None and self._call_later is not None
         if self._watched and self._call_later is not None:
@@ -471,9 +467,7 @@ class LmdbEngine:
         }
 
     def on_forked(self) -> None:
-        """Disable the engine in a forked child without closing it, as the reader table is
-        shared.
-        """
+        """Disable the engine in a forked child. Closing would alter the shared reader table."""
         self._closed, self._in_flight, self.refusal = True, None, None
         self._become(Stopped(f"the store in {self.path} belongs to the process that forked this"))
 

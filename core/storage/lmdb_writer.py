@@ -46,9 +46,7 @@ class LmdbWriter(Writer):
         self.transaction = transaction
         """The transaction to commit, or to abort when `overflowed`."""
         self.overflowed = False
-        """Whether the map was too small, so that the transaction is invalid and `ops` must be
-        replayed.
-        """
+        """Whether the map was too small, so `ops` must be replayed in a new transaction."""
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
         try:
@@ -70,9 +68,7 @@ class LmdbWriter(Writer):
             self._overflow(error)
 
     def put_many(self, table: str, records: list[Record]) -> None:
-        """Put the records through one cursor, which avoids a search from the root for nearby
-        keys.
-        """
+        """Put the records through one cursor, so nearby keys need no search from the root."""
         database, seed = self._database(table), self._tables[table][0]
         sealed = [
             (key, crc32(value, crc32(key, seed)).to_bytes(4, "little") + value)

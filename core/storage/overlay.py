@@ -73,9 +73,7 @@ class Layer:
                 self.put(name, key, value)
 
     def slices(self, records_max: int) -> Iterator[Slice]:
-        """Yield all entries in slices, each sorted by key. One large sort would stall the event
-        loop.
-        """
+        """Yield all entries in sorted slices. One large sort would stall the event loop."""
         for name, table in self.tables.items():
             entries = iter(table.records.items())
             while part := sorted(islice(entries, records_max)):

@@ -288,9 +288,7 @@ class RedoEngine:
             self._answers.take()
 
     def _watch(self, seen: Mark | None) -> None:
-        """Briefly release the GIL during a slow write, in case its thread is only waiting for
-        that.
-        """
+        """Briefly release the GIL during a slow write, in case its thread is waiting for it."""
         if self._in_file and seen is not None and seen is self._mark:
             self._answers.wait(CHECK_S)
         self._watched = self._in_file

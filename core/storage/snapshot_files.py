@@ -197,9 +197,7 @@ class SnapshotStore:
         )
 
     def _verify(self, manifest: Manifest) -> None:
-        """Sync the file, verify its size, hash and meta pages, and complete it. Runs on the
-        worker.
-        """
+        """On the worker: sync the file, verify its size, hash and meta pages, and complete it."""
         path = self._path(manifest["id"], "part")
         size_bytes, digest = hash_of(path)
         if size_bytes != manifest["size_bytes"] or digest != manifest["sha256"]:

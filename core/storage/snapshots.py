@@ -74,9 +74,7 @@ class Snapshots(Protocol):
         ...
 
     def finish(self, snapshot_id: str, done: Done) -> None:
-        """Verify the size and hash, and call `done(None)` once durable. A bad snapshot is
-        discarded.
-        """
+        """Verify size and hash, and call `done(None)` once durable. Discard a bad snapshot."""
         ...
 
     def install(self, snapshot_id: str, done: InstallDone) -> None:

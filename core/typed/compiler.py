@@ -93,9 +93,7 @@ class Compiler:
         return self._indirect(origin, annotation, scope)
 
     def _indirect(self, origin: Any, annotation: Any, scope: Scope) -> Read:
-        """Compile an annotation that stands for another type, such as an alias or a type
-        variable.
-        """
+        """Compile an annotation that stands for another type, such as an alias or a TypeVar."""
         self._beyond_msgspec += 1
         if isinstance(origin, NewType):
             return self.compile(Hint(origin.__supertype__, scope_of(origin, {})))

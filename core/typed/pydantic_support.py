@@ -55,9 +55,7 @@ def _dump_without_changed_defaults(model: Any) -> object:
 
 
 def _changed_defaults(given: Any, back: Any) -> dict[Any, Any]:
-    """Return the paths of the defaults that validation changes, as Pydantic's `exclude=` takes
-    them.
-    """
+    """Return the paths of the defaults that validation changes, for Pydantic's `exclude=`."""
     kind: Any = given.__class__
     if is_model(kind):
         ours, theirs, explicit = given.__dict__, back.__dict__, given.model_fields_set

@@ -189,9 +189,7 @@ class Inbound(asyncio.Protocol):
             self.abort()
 
     def _send_acks(self) -> None:
-        """Send one read's acks together, because asking for the write buffer's size is linear in
-        it.
-        """
+        """Send one read's acks together, as measuring the write buffer takes linear time."""
         acks, self._acks = self._acks, []
         if self._transport is not None:
             room = ANSWERS_BYTES_MAX - self._transport.get_write_buffer_size()
@@ -264,9 +262,7 @@ class Inbound(asyncio.Protocol):
 
 
 async def bind(loop: asyncio.AbstractEventLoop, listen: str, *, tls: bool) -> socket.socket:
-    """Return a listening socket. Raises `ConfigError` if `listen` is not possible or not
-    allowed.
-    """
+    """Return a listening socket, or raise `ConfigError` if that fails or is not allowed."""
     host, port = addresses.parse(listen)
     try:
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)

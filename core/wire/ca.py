@@ -72,9 +72,7 @@ class Authority:
         return self._sign(_draft(_name(host_id), key.public_key(), life, extensions)), key
 
     def renew(self, old: x509.Certificate, life: Life) -> x509.Certificate:
-        """Reissue a certificate, including the CA's own, with the same names and key for a new
-        period.
-        """
+        """Reissue a certificate, even the CA's, with the same names and key for a new period."""
         extensions = [(one.value, one.critical) for one in old.extensions]
         return self._sign(_draft(old.subject, old.public_key(), life, extensions))
 

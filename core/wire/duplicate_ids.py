@@ -27,9 +27,7 @@ def decide(
     newcomer: AuthenticatedPeer,
     twin_silence_s: float,
 ) -> Refusal | None:
-    """Return None if `newcomer` replaces the current connection (`boot`, `sequence`), or a
-    refusal.
-    """
+    """Return a refusal, or None if `newcomer` replaces the connection (`boot`, `sequence`)."""
     if newcomer.boot == boot:
         if newcomer.sequence > sequence:
             return None

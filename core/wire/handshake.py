@@ -98,9 +98,7 @@ Effect = Send | AuthenticatedPeer | Refusal
 
 @dataclass(frozen=True, slots=True)
 class LocalIdentity:
-    """This side's identity. `boot` is new for each process, and `about` is called in each
-    handshake.
-    """
+    """This side's identity. Each process has a new `boot`, and each handshake calls `about`."""
 
     host_id: str
     cluster_id: str

@@ -116,9 +116,7 @@ class Reception:
         return self._hooks.why_not(peer, about)
 
     def admit(self, established: AuthenticatedPeer) -> Refusal | None:
-        """Refuse an authenticated host if it is unwanted or already connected, or else return
-        None.
-        """
+        """Refuse an authenticated host that is unwanted or already connected, or return None."""
         why_not = self._hooks.why_not(established.host_id, established.about)
         if why_not:
             return Refusal(Code.CLUSTER, why_not)
@@ -196,9 +194,7 @@ class Reception:
             state.link.reach.on_pong(number, self._shared.clock.monotonic())
 
     def deliver(self, peer: str, payload: bytes | bytearray) -> None:
-        """Decode a message and pass it to `on_message`. Raises `ProtocolError` if it is
-        malformed.
-        """
+        """Decode a message and pass it to `on_message`, or raise `ProtocolError`."""
         try:
             message: Any = codec.loads(payload)
         except codec.Malformed as error:

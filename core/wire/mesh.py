@@ -214,9 +214,7 @@ class Mesh:
         link.start()
 
     def drop_peer(self, peer: str) -> None:
-        """Remove a peer, close both directions and refuse it from now on. Unknown peers are
-        ignored.
-        """
+        """Remove a peer if it is known, close both directions and refuse it from now on."""
         self._wanted.pop(peer, None)
         state = self._peers.pop(peer, None)
         link = self._links.pop(peer, None)
@@ -270,9 +268,7 @@ class Mesh:
         return False
 
     def send_encoded(self, peer: str, message: bytes, lane: Lane = Lane.NORMAL) -> bool:
-        """Like `send`, for a dict already encoded by `codec.dumps`. Anything else closes the
-        link.
-        """
+        """Like `send`, for a dict encoded by `codec.dumps`. Anything else closes the link."""
         link = self._links.get(peer)
         if link is not None and link.send(message, lane):
             return True
@@ -365,9 +361,7 @@ class Mesh:
         return report.reachability(self._peers, self._clock.monotonic())
 
     def statistics(self) -> dict[str, object]:
-        """Return the counters, the number of unauthenticated connections, and per-peer
-        statistics.
-        """
+        """Return the counters, the unauthenticated connection count and per-peer statistics."""
         if self._reception is None or self._shared is None:
             return {}
         return report.statistics(self._peers, self._shared.counters, self._reception.strangers)

@@ -28,18 +28,14 @@ State = Literal["closed", "open", "half_open"]
 
 
 class AdmittedCall(NamedTuple):
-    """An admitted call. Its outcome is ignored if the breaker has opened or closed since
-    (`spell`).
-    """
+    """An admitted call. Its outcome counts only while the breaker is in the same `spell`."""
 
     spell: int
     probe: bool
 
 
 class Notification(NamedTuple):
-    """Outcomes not yet written to the group: an optional success, followed by `failures`
-    failures.
-    """
+    """Outcomes not yet written to the group: an optional success, then `failures` failures."""
 
     success: bool = False
     failures: int = 0

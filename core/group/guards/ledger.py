@@ -72,9 +72,7 @@ class Ledger:
         return part in self._rows
 
     def ahead(self, part: str) -> int:
-        """Return the total size of the rows created before this one, or of all rows if it is
-        missing.
-        """
+        """Return the total size of the rows older than this one, or of all if it is missing."""
         created = self._rows[part].created if part in self._rows else inf
         return sum(row.fields[0] for row in self._rows.values() if row.created < created)
 

@@ -45,9 +45,7 @@ GATHER_S: Final = 0.02
 
 @dataclass(slots=True, eq=False)
 class Slice:
-    """A share of the limit. `size` may be spent before `until`, and `written` is the size in its
-    row.
-    """
+    """A share of the limit: `size` may be spent before `until`. Its row holds `written`."""
 
     part: str
     lease: int
@@ -116,9 +114,7 @@ class LocalQuota(GuardState):
     # --- callers ----------------------------------------------------------------------------------
 
     def take_nowait(self, size: int) -> Slice | None:
-        """Take `size` from the current slice and return the slice, or None if `take` must be
-        awaited.
-        """
+        """Take `size` and return the current slice, or None if `take` must be awaited."""
         return None if self._takers else self._spend(size)
 
     async def take(self, size: int, *, wait: bool) -> Slice:
@@ -262,9 +258,7 @@ class LocalQuota(GuardState):
             self._debt = max(0, self._debt - debt)  # `delete` may have cleared it
 
     async def _look(self, part: str) -> int:
-        """Return the amount available to this row, and reject callers that exceed the whole
-        limit.
-        """
+        """Return the amount available to this row, and reject callers over the whole limit."""
         found = await self._read()
         options = self._options(found)
         if "amount" not in options:
@@ -299,9 +293,7 @@ class LocalQuota(GuardState):
             await self._wait_in_queue(part, size)
 
     async def _wait_in_queue(self, part: str, size: int) -> None:
-        """Wait in the queue. Later rows leave room for this one, so small requests cannot starve
-        it.
-        """
+        """Wait in the queue. Later rows leave room, so small requests cannot starve this one."""
         place = await self._leases.grant(PLACE_TTL_S)
         try:
             self._in_line, self._place = True, part
@@ -324,9 +316,7 @@ class LocalQuota(GuardState):
                 self._leases.drop(place)
 
     async def _open(self, part: str, size: int) -> None:
-        """Write the slice, then read how much of it fits, so that concurrent slices see each
-        other.
-        """
+        """Write the slice, then read how much fits, so concurrent slices see each other."""
         began = self._now()
         try:
             own = await self._write(part, size, ledger.open_s(self._per_s, self._trip_s))

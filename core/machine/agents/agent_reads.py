@@ -76,9 +76,7 @@ class AgentReads:
         limit: int = READ_RECORDS,
         after: str = "",
     ) -> list[AgentRecord]:
-        """Return the agents after `after` that start with `prefix` and match `pattern`, in
-        order.
-        """
+        """Return, in order, the agents after `after` that match `prefix` and `pattern`."""
         matcher = Pattern("*" if pattern is None else pattern)
         if matcher.piece and not (prefix or matcher.literal_prefix):
             names = islice(self._agent_rows.index.matching(matcher, prefix, after), limit)

@@ -207,9 +207,7 @@ class AgentRows:
         return True
 
     def put_reminder(self, life: int, id_: str, value: bytes | None) -> None:
-        """Write a reminder, or delete it if `value` is None. The caller updates the record's
-        count.
-        """
+        """Write a reminder, or delete it given None. The caller updates the record's count."""
         key = _LIFE.pack(_OF_LIFE, life, REMINDER) + id_.encode()
         if value is None:
             self._fx.delete(AGENT_ROWS, key)
