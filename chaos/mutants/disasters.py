@@ -10,7 +10,7 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual import backups
 from quorate.consistency.replica.identity import ActorSelector
 from quorate.core.raft.entries import pack_configuration
-from quorate.core.raft.leader import LeaderRules
+from quorate.core.raft.leader import Leadership
 from quorate.core.raft.members import Configuration
 from quorate.hosts.backup import recover, revisions
 from quorate.hosts.backup.create import BackupJob
@@ -68,7 +68,7 @@ MUTANTS = (
         "old-group-id-after-recovery",
         "recover",
         (backups, "go_alone", keeps_the_old_log),
-        (LeaderRules, "_find_recovery", _never),
+        (Leadership, "_find_recovery", _never),
         history=("member change",),
     ),
     _mutant("recovery-drops-log-tail", "recover", (backups, "plan_for", drops_the_tail)),

@@ -11,7 +11,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.raft import leader
-from quorate.core.raft.node import RaftNode
+from quorate.core.raft.leadership_transfer import LeadershipTransfer
 
 
 def _do_nothing(*_: object, **_options: object) -> None:
@@ -33,7 +33,7 @@ def _mutant(name: str, fault: str, *changes: Change, leader_is_faulty: bool = Tr
     return Mutant(name, "liveness", changes, world)
 
 
-_NO_HANDOVER: Change = (RaftNode, "resign", _do_nothing)
+_NO_HANDOVER: Change = (LeadershipTransfer, "resign", _do_nothing)
 MUTANTS: tuple[Mutant, ...] = (
     _mutant(
         "commit-waits-for-all", "hung_disk", (leader, "committed_by", min), leader_is_faulty=False

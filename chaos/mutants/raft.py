@@ -8,7 +8,6 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,11 +16,15 @@ from quorate.chaos.patches import Change
 from quorate.core.group import submitter
 from quorate.core.group.pending import Batch, Ended, Pending
 from quorate.core.group.proposer import Proposer
-from quorate.core.raft import compaction
+from quorate.core.raft import compaction, driver, node
 from quorate.core.raft.driver import OnReadPoint, RaftDriver
+from quorate.core.raft.elections import Elections
 from quorate.core.raft.entries import WireEntry
+from quorate.core.raft.follower import Follower
 from quorate.core.raft.journal import Journal
+from quorate.core.raft.leader import Leadership
 from quorate.core.raft.members import Configuration
+from quorate.core.raft.membership import Membership
 from quorate.core.raft.messages import Message
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.node_state import LEADER
@@ -55,28 +58,28 @@ class SnapshotMessageCommits(RaftDriver):
                 engine.journal.setRaftCommitIndex(index)
 
 
-class TruncatesWithoutConflict(RaftNode):
+class TruncatesWithoutConflict(Follower):
     """S2: everything after the previous entry is deleted, whether it conflicts or not."""
 
     def _merge(self, previous: int, entries: list[WireEntry]) -> int:
-        journal = self.journal
+        journal = self._node.journal
         if journal.base_index <= previous < journal.last_index:
-            keep = max(previous, self.commit_index)
+            keep = max(previous, self._node.commit_index)
             journal.truncate_from(keep + 1)
             self.verified = min(self.verified, keep)
         return super()._merge(previous, entries)
 
 
-class AcksWithoutTerm(RaftNode):
+class AcksWithoutTerm(Leadership):
     """S3: an acknowledgement given in an earlier term counts in this one."""
 
-    def _on_append_ack(self, peer: str, message: Message) -> None:
-        if message["term"] < self.term:
-            message = {**message, "term": self.term}
-        super()._on_append_ack(peer, message)
+    def on_append_ack(self, peer: str, message: Message) -> None:
+        if message["term"] < self._node.term:
+            message = {**message, "term": self._node.term}
+        super().on_append_ack(peer, message)
 
 
-class ManyChangesAtOnce(RaftNode):
+class ManyChangesAtOnce(Membership):
     """S4: the guard against a second membership change is dead code, and no change waits for the
     new voters to confirm it."""
 
@@ -100,18 +103,18 @@ class AsksNobody(RaftDriver):
             super().read_index(done)
 
 
-class NeverDoubts(RaftNode):
+class NeverDoubts(Leadership):
     """A leader does not step down when it loses its quorum."""
 
     def _check_quorum(self, now: float) -> None:
         return
 
 
-class StaysLeader(NeverDoubts):
-    """S11: no check-quorum and no pre-vote."""
+class SkipsPreVote(Elections):
+    """S11: a host starts a new term without waiting for pre-votes."""
 
     def _count_pre_votes(self) -> None:
-        self._become_candidate()
+        self._campaign()
 
 
 class BelievesAnybody(RaftNode):
@@ -122,7 +125,7 @@ class BelievesAnybody(RaftNode):
         if handler is not None:
             handler(peer, message)
 
-    def _is_majority(self, voters: set[str]) -> bool:
+    def is_majority(self, voters: set[str]) -> bool:
         return len(voters) >= self.configuration.quorum
 
 
@@ -137,11 +140,11 @@ class LastAnswerWins(Progress):
         return True
 
 
-class LivelocksOnConflict(RaftNode):
+class LivelocksOnConflict(Leadership):
     """S17: see `LastAnswerWins`."""
 
-    def _watch(self, peer: str, now: float) -> None:
-        super()._watch(peer, now)
+    def _track(self, peer: str, now: float) -> None:
+        super()._track(peer, now)
         known = self.progress[peer]
         self.progress[peer] = LastAnswerWins(
             next=known.next, heard_at=known.heard_at, connected=known.connected
@@ -178,7 +181,7 @@ class FloodsWhileExporting(SnapshotSender):
 
     def pump(self, now: float) -> None:
         super().pump(now)
-        waiting = self._engine.wants_snapshot()
+        waiting = self._engine.leadership.wants_snapshot()
         for peer in waiting:
             self._send(peer, {"type": "vote_reply", "term": self._engine.term, "ok": False})
         if waiting:
@@ -198,13 +201,15 @@ class Floods(RaftDriver):
         self.sender = sender
 
 
-class CountsWhatIsNotOnDisk(RaftNode):
+class CountsWhatIsNotOnDisk(Leadership):
     """L1: the leader counts itself towards the quorum before its own disk write has finished."""
 
-    def _commit_by_majority(self) -> None:
+    def commit_by_majority(self) -> None:
         matches = [
-            self.journal.last_index if voter == self.host_id else self.progress[voter].match
-            for voter in self.configuration.voters
+            self._node.journal.last_index
+            if voter == self._node.host_id
+            else self.progress[voter].match
+            for voter in self._node.configuration.voters
         ]
         self._commit_up_to(committed_by(matches))
 
@@ -221,22 +226,24 @@ class ReadsWhatIsHere(RaftDriver):
         done(self.engine.applied_index, None)
 
 
-class CommitsAlone(RaftNode):
+class CommitsAlone(Leadership):
     """The leader commits an entry once it is on its own disk."""
 
-    def _commit_by_majority(self) -> None:
-        self._commit_up_to(self.journal.durable_last)
+    def commit_by_majority(self) -> None:
+        self._commit_up_to(self._node.journal.durable_last)
 
 
-class ForgetsTheVote(RaftNode):
+class ForgetsTheVote(Elections):
     """A host grants its vote to every candidate of a term."""
 
-    def _on_vote(self, peer: str, message: Message) -> None:
-        again = message["term"] == self.term and self.role != LEADER
+    def on_vote(self, peer: str, message: Message) -> None:
+        again = message["term"] == self._node.term and self._node.role != LEADER
         if again and self._is_up_to_date(message):
-            self.outbox.post(peer, {"type": "vote_reply", "term": self.term, "ok": True})
+            self._node.outbox.post(
+                peer, {"type": "vote_reply", "term": self._node.term, "ok": True}
+            )
             return
-        super()._on_vote(peer, message)
+        super().on_vote(peer, message)
 
 
 # --- durability -----------------------------------------------------------------------------------
@@ -307,14 +314,14 @@ QUIET = {"writes_per_s": 0.5, "burst_probability": 0.0}
 """A light load, so that an isolated leader's writes become separate entries."""
 
 
-def with_driver(driver: type[RaftDriver]) -> Change:
+def with_driver(subclass: type[RaftDriver]) -> Change:
     """Return a patch that makes hosts use this Raft driver."""
-    return (runtime, "RaftDriver", driver)
+    return (runtime, "RaftDriver", subclass)
 
 
-def with_engine(engine: type[RaftNode], driver: type[RaftDriver] = RaftDriver) -> Change:
-    """Return a patch that makes hosts use this Raft engine and driver."""
-    return (runtime, "RaftDriver", partial(driver, engine_class=engine))
+def with_part(subclass: type) -> Change:
+    """Return a patch that makes Raft nodes use this subclass of one of their parts."""
+    return (node, subclass.__bases__[0].__name__, subclass)
 
 
 CONFLICT = "conflicts with committed"
@@ -332,30 +339,32 @@ MUTANTS = (
         (with_driver(SnapshotMessageCommits),),
         {"kinds": ("island", "compact"), "seconds": 15.0},
     ),
-    Mutant("S2", "group", (with_engine(TruncatesWithoutConflict),)),
+    Mutant("S2", "group", (with_part(TruncatesWithoutConflict),)),
     Mutant(
         "S3",
         "group",
-        (with_engine(AcksWithoutTerm),),
+        (with_part(AcksWithoutTerm),),
         {"kinds": ("island",), "per_s": 0.4, "hosts": 5, "seconds": 30.0, "load": QUIET},
     ),
-    Mutant("S4", "group", (with_engine(ManyChangesAtOnce),), {"kinds": ("lonely_changes",)}),
+    Mutant("S4", "group", (with_part(ManyChangesAtOnce),), {"kinds": ("lonely_changes",)}),
     Mutant(
         "S10",
         "group",
         (with_driver(FailedSnapshotsCount),),
         {"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
     ),
-    Mutant("S11", "group", (with_engine(StaysLeader, AsksNobody),)),
+    Mutant(
+        "S11", "group", (with_part(NeverDoubts), with_part(SkipsPreVote), with_driver(AsksNobody))
+    ),
     Mutant(
         "S12",
         "group",
-        (with_engine(BelievesAnybody),),
+        ((driver, "RaftNode", BelievesAnybody),),
         {"kinds": ("forge", "kill_leader"), "all_kinds": True},
     ),
     Mutant("S16", "group", (with_driver(Floods),)),
-    Mutant("S17", "group", (with_engine(LivelocksOnConflict),)),
-    Mutant("L1", "group", (with_engine(CountsWhatIsNotOnDisk),), {"kinds": ("slow_disk",)}),
+    Mutant("S17", "group", (with_part(LivelocksOnConflict),)),
+    Mutant("L1", "group", (with_part(CountsWhatIsNotOnDisk),), {"kinds": ("slow_disk",)}),
     Mutant(
         "F1",
         "group",
@@ -371,7 +380,7 @@ MUTANTS = (
     Mutant(
         "deposed-leader-reads",
         NO_SUBJECT,
-        (with_engine(NeverDoubts, AsksNobody),),
+        (with_part(NeverDoubts), with_driver(AsksNobody)),
         live=Live(
             "a leader answers reads without confirming a quorum, and never steps down",
             "register",
@@ -393,7 +402,7 @@ MUTANTS = (
     Mutant(
         "commits-alone",
         NO_SUBJECT,
-        (with_engine(CommitsAlone),),
+        (with_part(CommitsAlone),),
         live=Live(
             "the leader commits entries that are only on its own disk",
             "register",
@@ -404,7 +413,7 @@ MUTANTS = (
     Mutant(
         "forgets-the-vote",
         NO_SUBJECT,
-        (with_engine(ForgetsTheVote),),
+        (with_part(ForgetsTheVote),),
         live=Live(
             "a host votes for two candidates in one term",
             "register",

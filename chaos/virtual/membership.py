@@ -64,7 +64,7 @@ class Operator:
         host: Any = leader.host
         engine = host.driver.engine
         if not engine.is_leader or engine.commit_index < max(
-            engine.configuration_index, engine.term_start
+            engine.configuration_index, engine.leadership.term_start
         ):
             return None
         return leader, {member.id: member.role for member in engine.configuration.members}

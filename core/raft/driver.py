@@ -57,14 +57,13 @@ class RaftDriver:
         rng: random.Random,
         hooks: Hooks,
         config: RaftConfig | None = None,
-        engine_class: type[RaftNode] = RaftNode,
     ) -> None:
         self.host_id = host_id
         self.journal = journal
         self.state = state
         self.settings = config or RaftConfig()
         self._net, self._clock, self._scheduler, self._hooks = net, clock, scheduler, hooks
-        self.engine = engine_class(
+        self.engine = RaftNode(
             host_id=host_id, journal=journal, config=self.settings, clock=clock, rng=rng
         )
         align(self.engine, state)
@@ -79,7 +78,7 @@ class RaftDriver:
         )
         self.engine.on_configuration = hooks.on_configuration
         self.engine.on_notice = hooks.on_notice
-        self.engine.has_waiters = hooks.has_waiters
+        self.engine.follower.has_waiters = hooks.has_waiters
         self._check_snapshots_at = 0.0
         self._running = False
         self._planned = self._in_turn = False
@@ -200,7 +199,7 @@ class RaftDriver:
         elif self.engine.removed:
             done(None, Refusal.REMOVED)
         elif self.engine.is_leader:
-            self.engine.ask_read_point(point)
+            self.engine.leadership.ask_read_point(point)
             self.wake()
         elif leader is None:
             done(None, Refusal.NO_LEADER)
@@ -216,22 +215,22 @@ class RaftDriver:
         if not self._running:
             done(False)
             return
-        self.engine.ask_read_point(lambda index: done(index is not None))
+        self.engine.leadership.ask_read_point(lambda index: done(index is not None))
         self.wake()
 
     def change_members(self, change: Change, done: Done) -> None:
         """Leader only: append a membership change; `done(None)` once it is committed."""
-        self.engine.change_members(change, done)
+        self.engine.membership.change_members(change, done)
         self.wake()
 
     def found(self, configuration: Configuration, *, stand: bool) -> None:
         """Bootstrap an empty log with a configuration. `stand` starts an election now."""
-        self.engine.found(configuration, stand=stand)
+        self.engine.bootstrap(configuration, campaign=stand)
         self.wake()
 
     def transfer(self, target: str | None, done: Done) -> None:
         """Leader only: hand the leadership over; `done(None)` once this host no longer leads."""
-        self.engine.transfer(target, done)
+        self.engine.transfer.start(target, done)
         self.wake()
 
     def compact(self, keep_entries: int = 0) -> None:
@@ -267,12 +266,12 @@ class RaftDriver:
             if may_flush and journal.dirty and journal.flush(self._persisted):
                 self._flush_began, self._flush_last_index = now, journal.last_index
             if engine.role == LEADER:
-                engine.replicate(now)
+                engine.leadership.replicate(now)
             if engine.outbox.queue:
                 self._net.cork()
                 engine.outbox.release(self._net.send)
                 self._net.uncork()
-            if engine.snapshot_due:
+            if engine.leadership.snapshot_due:
                 self.sender.pump(now)
             if (engine.leader, engine.term) != self._known_leader:
                 self._on_new_leader()
@@ -387,12 +386,14 @@ class RaftDriver:
         if flush_s > limit_s and not self.disk_hangs:
             self.disk_hangs = True
             engine.on_notice(f"the disk has not finished a write for {flush_s:.0f} s")
-        if not engine.is_overtaken(self._flush_last_index):
+        if not engine.leadership.is_overtaken(self._flush_last_index):
             self._overtaken_at = None
         elif self._overtaken_at is None:
             self._overtaken_at = now
         elif now - self._overtaken_at > limit_s:
-            engine.resign("its disk hangs, and that of another voter works", needs_majority=False)
+            engine.transfer.resign(
+                "its disk hangs, and that of another voter works", needs_majority=False
+            )
 
     def _check_lag(self, now: float) -> None:
         """Give up the leadership and notify the host if this member is slower than the others."""
@@ -401,7 +402,7 @@ class RaftDriver:
         lag.tick(
             now,
             received=journal.last_index,
-            committed=max(engine.commit_index, engine.leader_commit),
+            committed=max(engine.commit_index, engine.follower.leader_commit),
             durable=journal.durable_last,
             syncing=began is not None and began <= self._lag_checked_at,
         )
@@ -409,7 +410,9 @@ class RaftDriver:
         # If a stalled host has won an election, no other could, so resigning again would not help.
         is_last_resort = engine.is_leader and bool(self._reported_stall)
         if (lag.stalled and not is_last_resort) or lag.disk_lag_s >= self.settings.election_min_s:
-            engine.resign(lag.stalled or "its disk is slower than those of the other hosts")
+            engine.transfer.resign(
+                lag.stalled or "its disk is slower than those of the other hosts"
+            )
         if lag.wants_probe and began is None and not journal.dirty:
             journal.touch()
             self.wake()
@@ -427,7 +430,7 @@ class RaftDriver:
     def _install(self, snapshot: Snapshot, generation: str) -> None:
         """Record a verified snapshot in the journal. `_finish_install` follows the flush."""
         try:
-            self.engine.install_snapshot(
+            self.engine.follower.install_snapshot(
                 snapshot.index, snapshot.term, snapshot.configuration, generation
             )
         except Exception as error:
@@ -453,7 +456,8 @@ class RaftDriver:
             return
         engine = self.engine
         if engine.role == LEADER:
-            at = min(max(engine.heartbeat_due_at, now + 0.001), engine.send_due_at)
+            leadership = engine.leadership
+            at = min(max(leadership.heartbeat_due_at, now + 0.001), leadership.send_due_at)
         else:
             at = max(engine.election_deadline, now + 0.005)
         if self._timer is not None and self._timer_at <= min(at, now + BUSY_TURN_S):
@@ -482,7 +486,7 @@ class RaftDriver:
         """Return what is known to delay this member's calls, or ""."""
         engine, why = self.engine, self.lag.why_slow()
         if not why and engine.is_leader and self.lag.commit_wait_s >= SLOW_SYNC_S:
-            connected = len(engine.configuration.voters) - len(engine.silent_voters())
+            connected = len(engine.configuration.voters) - len(engine.leadership.silent_voters())
             if connected >= engine.configuration.quorum:
                 return "a majority is connected, but has not written the latest entries to disk"
         return why

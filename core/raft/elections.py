@@ -13,73 +13,120 @@ Invariants:
   may have lost data ("in doubt") counts only if all voters agree, because no voter knows more.
 """
 
-# pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
-from quorate.core.raft.follower import FollowerRules
+from typing import TYPE_CHECKING
+
 from quorate.core.raft.messages import Message
 from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER
 
+if TYPE_CHECKING:
+    from quorate.core.raft.node import RaftNode
 
-class ElectionRules(FollowerRules):
-    """The rules for candidates and voters."""
 
-    _pre_vote_round = 0
-    _transfer_campaign = False
-    _excused_at = -1e9
-    """The value of `heard_at` when this host last extended its timeout because of a stall."""
-    _defers_until = -1e9
+DEFER_S = 60.0
+"""How long a host that was found to be slow lets the others campaign first."""
 
-    def __init__(self, **options: object) -> None:
+
+class Elections:
+    """Campaigns when the leader falls silent, and votes in the campaigns of other hosts."""
+
+    def __init__(self, node: RaftNode) -> None:
+        self._node = node
+        self.heard_at = -1e9
+        """When this host last heard from a leader."""
+        self.stall_noticed_at = -1e9
+        """When the leader's heartbeat thread last reported that its event loop is stalled."""
+        self.peers_in_doubt: set[str] = set()
+        """Voters that reported a possibly outdated folder since the last leader was known."""
+        self._pre_vote_round = 0
+        self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
         self._doubters: set[str] = set()
-        super().__init__(**options)
+        self._transfer_campaign = False
+        self._excused_at = -1e9
+        """The value of `heard_at` when this host last extended its timeout because of a stall."""
+        self._defers_until = -1e9
+
+    # --- the election timer -----------------------------------------------------------------------
+
+    def on_leader_heard(self) -> None:
+        node = self._node
+        self.peers_in_doubt.clear()
+        self._pre_votes.clear()  # a late reply must not depose the new leader
+        self.heard_at = node.clock.monotonic()
+        if node.leader in node.connected_peers:  # or this may be a dead leader's last message
+            node.election_deadline = self.heard_at + node.election_timeout()
+
+    def on_leader_stalled(self, leader: str, term: int) -> None:
+        """Reset the election timer, because the leader is alive but its event loop is stalled.
+
+        Unlike a heartbeat, this notice has no other effect.
+        """
+        node = self._node
+        if node.role == FOLLOWER and node.leader == leader and node.term == term:
+            self.heard_at = self.stall_noticed_at = node.clock.monotonic()
+            node.election_deadline = self.heard_at + node.election_timeout()
+
+    def on_link_down(self, peer: str) -> None:
+        """Shorten the election timeout if `peer` is the leader. Pre-vote makes that harmless."""
+        node = self._node
+        if node.role == FOLLOWER and node.leader == peer:
+            grace = node.settings.link_down_grace_s
+            soon = node.clock.monotonic() + grace * (1 + 2 * node.rng.random())
+            node.election_deadline = min(node.election_deadline, soon)
+
+    def defer(self, now: float) -> None:
+        """Let the other hosts campaign first for `DEFER_S`."""
+        self._defers_until = now + DEFER_S
 
     # --- campaigning ------------------------------------------------------------------------------
 
-    def _check_election(self, now: float) -> None:
-        """Start a pre-vote if the election timeout has passed."""
-        if self.role == LEADER or now < self.election_deadline or self._was_away(now):
+    def on_timeout(self, now: float) -> None:
+        """Start a pre-vote, because the election deadline has passed."""
+        node = self._node
+        if self._extend_after_stall(now):
             return
-        if self.defers and now < self.election_deadline + self.settings.election_max_s:
+        if self.defers and now < node.election_deadline + node.settings.election_max_s:
             return
-        self.election_deadline = now + self._election_timeout()
+        node.election_deadline = now + node.election_timeout()
         # A new campaign would abort the one whose vote is still being written.
-        if not self._may_stand or self.journal.term_seq > self.journal.durable_seq:
+        if not self._may_campaign or node.journal.term_seq > node.journal.durable_seq:
             return
-        self.leader = None
-        self._forget_leader()
+        node.forget_leader()
         self._pre_vote_round += 1
         self._pre_votes = self._own_vote()
-        self._ask("pre_vote", self.term + 1)
+        self._request_votes("pre_vote", node.term + 1)
         self._count_pre_votes()
 
     @property
     def defers(self) -> bool:
         """Whether this host lets the others campaign first, because it was found to be slow."""
-        return self._clock.monotonic() < self._defers_until
+        return self._node.clock.monotonic() < self._defers_until
 
-    def _was_away(self, now: float) -> bool:
+    def _extend_after_stall(self, now: float) -> bool:
         """Extend the timeout, and return True, if this host was stalled when it expired.
 
         The leader's messages may still be unread. The timeout is extended once per silent period.
         """
-        beat_s = self.settings.heartbeat_s
+        node = self._node
+        heartbeat_s = node.settings.heartbeat_s
         if (
-            self.leader is None
-            or now - self.election_deadline < beat_s
+            node.leader is None
+            or now - node.election_deadline < heartbeat_s
             or self._excused_at == self.heard_at
         ):
             return False
         self._excused_at = self.heard_at
-        self.election_deadline = now + 2 * beat_s
+        node.election_deadline = now + 2 * heartbeat_s
         return True
 
     @property
-    def _may_stand(self) -> bool:
+    def _may_campaign(self) -> bool:
         """Whether this host may campaign. It needs disk space, and all applied entries."""
-        whole = self.applied_index <= self.journal.last_index
-        return (self.is_voter or self._is_leaving()) and not self.storage_full and whole
+        node = self._node
+        has_whole_log = node.applied_index <= node.journal.last_index
+        return (node.is_voter or self._is_leaving()) and not node.storage_full and has_whole_log
 
     def _is_leaving(self) -> bool:
         """Return whether this host lost its vote in a change that is not known to be committed.
@@ -88,160 +135,161 @@ class ElectionRules(FollowerRules):
         may be the longest one, so voters that lack the change cannot win the majority that they
         need.
         """
-        if self.removed or self.configuration_index <= self.commit_index:
+        node = self._node
+        if node.removed or node.configuration_index <= node.commit_index:
             return False
-        _, before = self.journal.configuration_at(self.configuration_index - 1)
-        return before.is_voter(self.host_id) and before.names(self.host_id, self.journal.folder_id)
+        _, before = node.journal.configuration_at(node.configuration_index - 1)
+        return before.is_voter(node.host_id) and before.names(node.host_id, node.journal.folder_id)
 
-    def _ask(self, kind: str, term: int) -> None:
-        for voter in self.configuration.voters:
-            if voter != self.host_id:
-                self.outbox.post(
+    def _request_votes(self, kind: str, term: int) -> None:
+        node = self._node
+        for voter in node.configuration.voters:
+            if voter != node.host_id:
+                node.outbox.post(
                     voter,
                     {
                         "type": kind,
                         "term": term,
-                        "last": self.journal.last_index,
-                        "last_term": self.journal.last_term,
+                        "last": node.journal.last_index,
+                        "last_term": node.journal.last_term,
                         "round": self._pre_vote_round,
                         "transfer": self._transfer_campaign,
-                        "group": self.configuration.group,
+                        "group": node.configuration.group,
                     },
                 )
 
     def _own_vote(self) -> set[str]:
         """Start a campaign's tally with this host's own vote."""
-        self._doubters = {self.host_id} if self.journal.doubt else set()
-        return {self.host_id}
+        node = self._node
+        self._doubters = {node.host_id} if node.journal.doubt else set()
+        return {node.host_id}
 
     def _is_elected_by(self, votes: set[str]) -> bool:
-        return self._is_majority(votes - self._doubters) or votes.issuperset(
-            self.configuration.voters
+        return self._node.is_majority(votes - self._doubters) or votes.issuperset(
+            self._node.configuration.voters
         )
 
-    def _is_heard(self, peer: str, message: Message) -> bool:
+    def _accept_reply(self, peer: str, message: Message) -> bool:
         """Return whether a reply comes from the voter's configured folder, and record any doubt."""
-        if not self.configuration.names(peer, message.get("folder", "")):
+        if not self._node.configuration.names(peer, message.get("folder", "")):
             return False
         if message.get("doubt"):
             self._doubters.add(peer)
         return True
 
     def _count_pre_votes(self) -> None:
-        if self.role != LEADER and self._is_elected_by(self._pre_votes):
-            self._become_candidate()
+        if self._node.role != LEADER and self._is_elected_by(self._pre_votes):
+            self._campaign()
 
-    def _become_candidate(self) -> None:
+    def _campaign(self) -> None:
         self._pre_votes = set()
-        self.leader = None
-        self._forget_leader()
-        self._set_role(CANDIDATE)
-        self._set_term(self.term + 1, self.host_id)
+        self._node.become_candidate()
         self._votes = self._own_vote()
-        self.election_deadline = self._clock.monotonic() + self._election_timeout()
-        self._ask("vote", self.term)
+        self._request_votes("vote", self._node.term)
         self._transfer_campaign = False
         self._count_votes()
 
     def _count_votes(self) -> None:
-        if self.role == CANDIDATE and self._is_elected_by(self._votes):
-            self._win()
-
-    def _win(self) -> None:
-        """Become leader through the base, which appends the no-op of the new term."""
-        self.peers_in_doubt.clear()
-        self._SyncObj__onBecomeLeader()  # pyright: ignore[reportAttributeAccessIssue]
+        if self._node.role == CANDIDATE and self._is_elected_by(self._votes):
+            self.peers_in_doubt.clear()
+            self._node.become_leader()
 
     # --- voting -----------------------------------------------------------------------------------
 
     def _hears_a_leader(self) -> bool:
         """Return whether this host is the leader, or is connected to one that it heard recently."""
-        if self.role == LEADER:
+        node = self._node
+        if node.role == LEADER:
             return True
-        leader = self.leader
+        leader = node.leader
         if leader is None:
             return False
-        recent = self._clock.monotonic() - self.heard_at < self.settings.election_min_s
-        return recent and leader in self.connected_peers
+        recent = node.clock.monotonic() - self.heard_at < node.settings.election_min_s
+        return recent and leader in node.connected_peers
 
     def _is_up_to_date(self, message: Message) -> bool:
         theirs = (message["last_term"], message["last"])
-        return theirs >= (self.journal.last_term, self.journal.last_index)
+        return theirs >= (self._node.journal.last_term, self._node.journal.last_index)
 
-    def _on_pre_vote(self, peer: str, message: Message) -> None:
-        if self._tell_removed(peer, message):
+    def on_pre_vote(self, peer: str, message: Message) -> None:
+        node = self._node
+        if self._reject_removed(peer, message):
             return
         ok = (
-            message["term"] > self.term
+            message["term"] > node.term
             and self._is_up_to_date(message)
             and not self._hears_a_leader()
         )
         # Of two hosts that campaign at once, the lower one withdraws, or they would split the vote.
-        ours = (self.journal.last_term, self.journal.last_index, self.host_id)
+        ours = (node.journal.last_term, node.journal.last_index, node.host_id)
         if ok and (message["last_term"], message["last"], peer) > ours:
             self._pre_votes = set()
         self._answer(peer, {"type": "pre_vote_reply", "round": message["round"], "ok": ok})
 
     def _answer(self, peer: str, reply: Message) -> None:
         """Send a vote reply with this host's term, folder and doubt."""
-        fields = {"term": self.term, "folder": self.journal.folder_id}
-        self.outbox.post(peer, {**reply, **fields, "doubt": bool(self.journal.doubt)})
+        node = self._node
+        fields = {"term": node.term, "folder": node.journal.folder_id}
+        node.outbox.post(peer, {**reply, **fields, "doubt": bool(node.journal.doubt)})
 
-    def _on_pre_vote_reply(self, peer: str, message: Message) -> None:
-        if message.get("doubt") and self.leader is None:
+    def on_pre_vote_reply(self, peer: str, message: Message) -> None:
+        node = self._node
+        if message.get("doubt") and node.leader is None:
             self.peers_in_doubt.add(peer)
         else:
             self.peers_in_doubt.discard(peer)
-        if message["term"] > self.term:
-            self._step_down(message["term"])
+        if message["term"] > node.term:
+            node.step_down(message["term"])
         elif (
             message["ok"]
             and message["round"] == self._pre_vote_round
             and self._pre_votes
-            and self._is_heard(peer, message)
+            and self._accept_reply(peer, message)
         ):
             self._pre_votes.add(peer)
             self._count_pre_votes()
 
-    def _on_vote(self, peer: str, message: Message) -> None:
-        if self._tell_removed(peer, message):
+    def on_vote(self, peer: str, message: Message) -> None:
+        node = self._node
+        if self._reject_removed(peer, message):
             return
-        if message["term"] > self.term:
+        if message["term"] > node.term:
             if self._hears_a_leader() and not message["transfer"]:
                 return
-            self._step_down(message["term"])
-        if message["term"] < self.term:
+            node.step_down(message["term"])
+        if message["term"] < node.term:
             self._answer(peer, {"type": "vote_reply", "ok": False})
             return
-        free = self.vote is None and self.role == FOLLOWER and self.leader is None
-        if self.vote == peer or (free and self._is_up_to_date(message)):
-            self._set_term(self.term, peer)
-            self.election_deadline = self._clock.monotonic() + self._election_timeout()
+        free = node.vote is None and node.role == FOLLOWER and node.leader is None
+        if node.vote == peer or (free and self._is_up_to_date(message)):
+            node.set_term(node.term, peer)
+            node.reset_election_timer()
             self._answer(peer, {"type": "vote_reply", "ok": True})
 
-    def _on_vote_reply(self, peer: str, message: Message) -> None:
-        if message["term"] > self.term:
-            self._step_down(message["term"])
+    def on_vote_reply(self, peer: str, message: Message) -> None:
+        node = self._node
+        if message["term"] > node.term:
+            node.step_down(message["term"])
         elif (
-            message["term"] == self.term
+            message["term"] == node.term
             and message["ok"]
-            and self.role == CANDIDATE
-            and self._is_heard(peer, message)
+            and node.role == CANDIDATE
+            and self._accept_reply(peer, message)
         ):
             self._votes.add(peer)
             self._count_votes()
 
     # --- leadership transfer and removal, the receiver's side -------------------------------------
 
-    def _on_timeout_now(self, peer: str, message: Message) -> None:
+    def on_timeout_now(self, peer: str, message: Message) -> None:
         """Campaign at once, without a pre-vote, because the leader is handing over."""
         if "resigned" in message and self.defers:
             return
-        if message["term"] == self.term and self.leader == peer and self._may_stand:
+        if message["term"] == self._node.term and self._node.leader == peer and self._may_campaign:
             self._transfer_campaign = True
-            self._become_candidate()
+            self._campaign()
 
-    def _tell_removed(self, peer: str, message: Message) -> bool:
+    def _reject_removed(self, peer: str, message: Message) -> bool:
         """Return whether to ignore a candidate, and notify it if it has been removed.
 
         Only a committed configuration excludes a candidate (dissertation, section 4.1), because two
@@ -249,39 +297,26 @@ class ElectionRules(FollowerRules):
         log is not excluded, because it may have been added while this host was down. A host without
         a configuration does not vote.
         """
-        if peer in self.configuration:
+        node = self._node
+        if peer in node.configuration:
             return False
-        if not self.configuration.members:
+        if not node.configuration.members:
             return True
-        ours = (self.journal.last_term, self.journal.last_index)
+        ours = (node.journal.last_term, node.journal.last_index)
         is_ahead = (message["last_term"], message["last"]) > ours
-        if is_ahead or self.configuration_index > self.commit_index:
+        if is_ahead or node.configuration_index > node.commit_index:
             return False
-        self.outbox.post(
-            peer, {"type": "removed", "term": self.term, "index": self.configuration_index}
+        node.outbox.post(
+            peer, {"type": "removed", "term": node.term, "index": node.configuration_index}
         )
         return True
 
-    def _on_removed(self, peer: str, message: Message) -> None:
-        newer = message["index"] > self.configuration_index
+    def on_removed(self, peer: str, message: Message) -> None:
+        node = self._node
+        newer = message["index"] > node.configuration_index
         gone = (
-            self.host_id not in self.configuration and message["index"] == self.configuration_index
+            node.host_id not in node.configuration and message["index"] == node.configuration_index
         )
-        if peer in self.configuration and (newer or gone):
-            self.removed = True
-            self.leader = None
-            self._forget_leader()
-
-    def on_peer(self, peer: str, *, up: bool) -> None:
-        """Handle a link going up or down.
-
-        Losing the link to the leader shortens the election timeout, which pre-vote makes harmless.
-        """
-        if up:
-            self.connected_peers.add(peer)
-            return
-        self.connected_peers.discard(peer)
-        if self.role == FOLLOWER and self.leader == peer:
-            grace = self.settings.link_down_grace_s
-            soon = self._clock.monotonic() + grace * (1 + 2 * self._rng.random())
-            self.election_deadline = min(self.election_deadline, soon)
+        if peer in node.configuration and (newer or gone):
+            node.removed = True
+            node.forget_leader()

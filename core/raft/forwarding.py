@@ -151,10 +151,10 @@ class Forwarder:
     def _on_read_index(self, peer: str, request: int) -> None:
         def point(index: int | None) -> None:
             if index is not None:
-                self._engine.is_awaited(peer, index)
+                self._engine.leadership.mark_awaited(peer, index)
             self._send(peer, {"type": "read_point", "id": request, "index": index})
 
-        self._engine.ask_read_point(point)
+        self._engine.leadership.ask_read_point(point)
 
 
 def _refusal(reason: object) -> Refusal:

@@ -14,23 +14,19 @@ Invariants:
 - The leader steps down unless a majority answers in this term within `election_max_s`.
 """
 
-# pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from quorate.core.errors import (
-    QuorateError,
-)
-from quorate.core.raft.elections import ElectionRules
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import Message
 from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.reads import ReadDone, ReadRounds
 
-Done = Callable[[QuorateError | None], None]
+if TYPE_CHECKING:
+    from quorate.core.raft.node import RaftNode
 
 
 def heartbeat_of(append: Message) -> Message:
@@ -42,51 +38,46 @@ def heartbeat_of(append: Message) -> Message:
     return {**append, "prev": 0, "prev_term": 0, "entries": [], "notice": False}
 
 
-class LeaderRules(ElectionRules):
-    """The rules that apply only to a leader."""
+class Leadership:
+    """Tracks each follower's progress while this host leads, and commits what a majority holds."""
 
-    term_start = 0
-    """The index of the no-op entry that began this leader's term."""
-    heartbeat_due_at = 0.0
-    """When the next heartbeat to any follower is due."""
-    send_due_at = math.inf
-    """When a commit index or entries that were held back must be sent."""
-    _commit_moved_at = _batch_due_at = 0.0
-    lead_again_at = 0.0
-    """When the leader next checks its followers and the membership."""
-    snapshot_due = False
-    """Some follower needs a snapshot, or is being sent one."""
-    _recovered_at = 0
-
-    def __init__(self, **options: object) -> None:
+    def __init__(self, node: RaftNode) -> None:
+        self._node = node
         self.progress: dict[str, Progress] = {}
+        """By follower. It is empty unless this host leads."""
         self.reads = ReadRounds()
+        self.term_start = 0
+        """The index of the no-op entry that began this leader's term."""
+        self.heartbeat_due_at = 0.0
+        """When the next heartbeat to any follower is due."""
+        self.send_due_at = math.inf
+        """When a commit index or entries that were held back must be sent."""
+        self.check_due_at = 0.0
+        """When the leader next checks its followers and the membership."""
+        self.snapshot_due = False
+        """Some follower needs a snapshot, or is being sent one."""
+        self._commit_moved_at = self._batch_due_at = 0.0
+        self._recovered_at = 0
         self._appends: dict[int, tuple[Message, int]] = {}
         """This turn's messages and sizes by first index, shared so each is encoded once."""
-        super().__init__(**options)
 
     # --- gaining and losing leadership ------------------------------------------------------------
 
-    def _SyncObj__onBecomeLeader(self) -> None:
-        super()._SyncObj__onBecomeLeader()  # pyright: ignore[reportAttributeAccessIssue]
-        self.term_start = self.journal.last_index
+    def on_elected(self) -> None:
+        self.term_start = self._node.journal.last_index
         self._recovered_at = self._find_recovery()
-        now = self._clock.monotonic()
+        now = self._node.clock.monotonic()
         self.progress = {}
         for peer in self._peers():
-            self._watch(peer, now)
-
-    def _SyncObj__sendAppendEntries(self) -> None:
-        """Replaced: the base sends during its transitions, but here only the driver's turn
-        sends.
-        """
+            self._track(peer, now)
 
     def _find_recovery(self) -> int:
         """Return the index at which an earlier release's `recover` changed the group ID, or 0."""
-        at = self.configuration_index
+        node = self._node
+        at = node.configuration_index
         while at:
-            before_at, before = self.journal.configuration_at(at - 1)
-            if before.group not in ("", self.configuration.group):
+            before_at, before = node.journal.configuration_at(at - 1)
+            if before.group not in ("", node.configuration.group):
                 return at
             at = before_at
         return 0
@@ -97,41 +88,46 @@ class LeaderRules(ElectionRules):
 
         A follower that replayed the entries of a former group would adopt that group's ID.
         """
-        return max(self.journal.base_index, self._recovered_at)
+        return max(self._node.journal.base_index, self._recovered_at)
 
     def _peers(self) -> list[str]:
-        return [member.id for member in self.configuration.members if member.id != self.host_id]
+        return [
+            member.id
+            for member in self._node.configuration.members
+            if member.id != self._node.host_id
+        ]
 
-    def _watch(self, peer: str, now: float) -> None:
-        progress = Progress(next=max(self.term_start, self.journal.last_index), heard_at=now)
-        progress.connected = peer in self.connected_peers
+    def _track(self, peer: str, now: float) -> None:
+        progress = Progress(next=max(self.term_start, self._node.journal.last_index), heard_at=now)
+        progress.connected = peer in self._node.connected_peers
         self.progress[peer] = progress
 
-    def _lost_leadership(self) -> None:
+    def untrack(self, peer: str) -> None:
+        self.progress.pop(peer, None)
+
+    def on_leadership_lost(self) -> None:
         self.progress = {}
         self.send_due_at, self._appends = math.inf, {}
         for done in self.reads.abandon():
             done(None)
-        self._refuse_waiting()
 
-    def _adopt(self, index: int, configuration: Configuration) -> None:
-        """Adopt a configuration. A re-added host has an empty log, so its progress is reset."""
-        before = self.configuration
-        super()._adopt(index, configuration)
-        if self.role != LEADER:
-            return
-        now = self._clock.monotonic()
+    def on_configuration(self, before: Configuration) -> None:
+        """Track the new members. A re-added host has an empty log, so its progress is reset."""
+        now = self._node.clock.monotonic()
         for peer in self._peers():
             if peer not in self.progress or peer not in before:
-                self._watch(peer, now)
+                self._track(peer, now)
         for peer, progress in self.progress.items():
-            progress.counts, progress.is_batched = self._names(peer, progress.folder), False
+            progress.counts, progress.is_batched = (
+                self._is_configured_folder(peer, progress.folder),
+                False,
+            )
 
-    def _names(self, peer: str, folder: str | None) -> bool:
+    def _is_configured_folder(self, peer: str, folder: str | None) -> bool:
         """Return whether `folder` is the peer's configured one. An unknown folder (None) counts."""
-        return folder is None or self.configuration.names(peer, folder)
+        return folder is None or self._node.configuration.names(peer, folder)
 
-    def follower(self, peer: str, folder: str) -> Progress | None:
+    def progress_of(self, peer: str, folder: str) -> Progress | None:
         """Return the progress of `peer`, which answered from `folder`, or None if it is not
         tracked.
 
@@ -141,16 +137,15 @@ class LeaderRules(ElectionRules):
         progress = self.progress.get(peer)
         if progress is None or progress.folder == folder:
             return progress
-        now = self._clock.monotonic()
+        now = self._node.clock.monotonic()
         if progress.folder is not None:
-            self._watch(peer, now)
+            self._track(peer, now)
             progress = self.progress[peer]
-        progress.folder, progress.counts = folder, self._names(peer, folder)
-        progress.since, progress.due = now, self.journal.last_index
+        progress.folder, progress.counts = folder, self._is_configured_folder(peer, folder)
+        progress.since, progress.due = now, self._node.journal.last_index
         return progress
 
     def on_peer(self, peer: str, *, up: bool) -> None:
-        super().on_peer(peer, up=up)
         if peer in self.progress:
             self.progress[peer].on_link(up)
 
@@ -161,13 +156,15 @@ class LeaderRules(ElectionRules):
 
         Only the leader calls this.
         """
+        node = self._node
         self.send_due_at, self.snapshot_due = math.inf, False
         self._appends.clear()
-        if self.reads.gathering and self.commit_index >= self.term_start:
-            self.reads.start_round(self.commit_index)
+        # Until its no-op commits, a new leader does not know how far its predecessor committed.
+        if self.reads.gathering and node.commit_index >= self.term_start:
+            self.reads.start_round(node.commit_index)
             self._confirm_reads()
-        heartbeat_s, last = self.settings.heartbeat_s, self.journal.last_index
-        floor = max(self.journal.base_index, self._recovered_at)
+        heartbeat_s, last = node.settings.heartbeat_s, node.journal.last_index
+        floor = max(node.journal.base_index, self._recovered_at)  # `snapshot_floor`, without a call
         is_batch_due = now >= self._batch_due_at
         sent_at = now
         for peer, progress in self.progress.items():
@@ -176,9 +173,9 @@ class LeaderRules(ElectionRules):
             if progress.mode is Mode.SNAPSHOT or progress.next <= floor:
                 self.snapshot_due = True
             has_entries = floor < progress.next <= last
-            if progress.is_batched and (has_entries or progress.commit_sent < self.commit_index):
+            if progress.is_batched and (has_entries or progress.commit_sent < node.commit_index):
                 if is_batch_due:
-                    self._batch_due_at = now + self.settings.learner_batch_s
+                    self._batch_due_at = now + node.settings.learner_batch_s
                 else:
                     self.send_due_at = min(self.send_due_at, self._batch_due_at)
                     continue
@@ -189,12 +186,13 @@ class LeaderRules(ElectionRules):
 
     def _send_entries(self, peer: str, progress: Progress, now: float) -> bool:
         """Send as many entries as the follower's window allows, and return whether it got any."""
-        settings, last, sent = self.settings, self.journal.last_index, False
+        node = self._node
+        settings, last, sent = node.settings, node.journal.last_index, False
         while progress.next <= last and progress.may_send(now, settings):
             if progress.next not in self._appends:
                 rows: list[list[object]] = []
                 size = 0
-                for command, index, term in self.journal.entries(
+                for command, index, term in node.journal.entries(
                     progress.next, last, settings.append_bytes_max
                 ):
                     rows.append([index, term, command])
@@ -208,18 +206,19 @@ class LeaderRules(ElectionRules):
 
     def _send_state(self, peer: str, progress: Progress, now: float) -> None:
         """Send a heartbeat, a read round or the commit index, if the follower is due for one."""
+        node = self._node
         reads = self.reads
-        asks = (
+        needs_read_round = (
             reads.waiting
             and max(progress.read_acked, progress.read_sent) < reads.round
-            and peer in self.configuration.voters
+            and peer in node.configuration.voters
         )
-        if asks or now >= progress.sent_at + self.settings.heartbeat_s:
+        if needs_read_round or now >= progress.sent_at + node.settings.heartbeat_s:
             self._send_append(peer, progress, self._append(progress, []))
             progress.sent(progress.next - 1, 0, now)
-        elif progress.commit_sent < self.commit_index and progress.mode is Mode.REPLICATE:
-            is_awaited = progress.commit_sent < progress.awaited_index <= self.commit_index
-            due_at = self._commit_moved_at + self.settings.commit_notice_s
+        elif progress.commit_sent < node.commit_index and progress.mode is Mode.REPLICATE:
+            is_awaited = progress.commit_sent < progress.awaited_index <= node.commit_index
+            due_at = self._commit_moved_at + node.settings.commit_notice_s
             if is_awaited or progress.has_waiters or progress.is_batched or now >= due_at:
                 self._send_append(peer, progress, self._append(progress, [], notice=True))
             else:
@@ -229,20 +228,21 @@ class LeaderRules(ElectionRules):
         self, progress: Progress, rows: list[list[object]], *, notice: bool = False
     ) -> Message:
         """Return an append message that continues the follower's log. A notice gets no answer."""
+        node = self._node
         previous = progress.next - 1
-        previous_term = self.journal.term_at(previous)
-        if previous_term is None:
+        previous_term = node.journal.term_at(previous)
+        if previous_term is None:  # compacted, so this is a heartbeat that names no entry
             previous, previous_term = 0, 0
         return {
             "type": "append",
-            "term": self.term,
+            "term": node.term,
             "prev": previous,
             "prev_term": previous_term,
             "entries": rows,
-            "commit": self.commit_index,
+            "commit": node.commit_index,
             "read": self.reads.round,
             "notice": notice,
-            "group": self.configuration.group,
+            "group": node.configuration.group,
         }
 
     def _send_append(self, peer: str, progress: Progress, message: Message) -> None:
@@ -254,11 +254,11 @@ class LeaderRules(ElectionRules):
         ):
             # This folder acknowledged the entry, so it must have it.
             message = {**message, "had": progress.folder}
-        self.outbox.post(peer, message)
+        self._node.outbox.post(peer, message)
 
     def wants_snapshot(self) -> list[str]:
         """Return the followers that need a snapshot and are not receiving one yet."""
-        if self.role != LEADER:
+        if self._node.role != LEADER:
             return []
         base = self.snapshot_floor
         return [
@@ -267,7 +267,7 @@ class LeaderRules(ElectionRules):
             if progress.connected and progress.mode is not Mode.SNAPSHOT and progress.next <= base
         ]
 
-    def is_awaited(self, peer: str, index: int) -> None:
+    def mark_awaited(self, peer: str, index: int) -> None:
         """Record that a caller on `peer` is waiting for that host to apply `index`."""
         progress = self.progress.get(peer)
         if progress is not None:
@@ -276,16 +276,17 @@ class LeaderRules(ElectionRules):
 
     # --- acknowledgements -------------------------------------------------------------------------
 
-    def _on_append_ack(self, peer: str, message: Message) -> None:
-        if message["term"] > self.term:
-            self._step_down(message["term"])
+    def on_append_ack(self, peer: str, message: Message) -> None:
+        node = self._node
+        if message["term"] > node.term:
+            node.step_down(message["term"])
             return
-        if message["term"] < self.term or self.role != LEADER:
+        if message["term"] < node.term or node.role != LEADER:
             return
-        progress = self.follower(peer, message.get("folder", ""))
+        progress = self.progress_of(peer, message.get("folder", ""))
         if progress is None:
             return
-        now = self._clock.monotonic()
+        now = node.clock.monotonic()
         progress.heard_at, progress.has_waiters = now, message.get("waits", False)
         if message["read"] > progress.read_acked:
             progress.read_acked = message["read"]
@@ -296,52 +297,46 @@ class LeaderRules(ElectionRules):
                 progress.next = max(message["verified"], match) + 1
                 progress.become_replicate()
             is_new = progress.mode is not Mode.SNAPSHOT and progress.on_match(match)
-            if is_new and match > self.commit_index:
-                self._commit_by_majority()
+            if is_new and match > node.commit_index:
+                self.commit_by_majority()
         elif message.get("lost") and message["rejected"] == progress.match:
             progress.on_lost(message["hint"])
         else:
             progress.on_rejected(message["rejected"], message["hint"])
         progress.is_batched = (
-            peer in self._learners
+            peer in node.learners
             and message.get("waits") is False  # earlier releases do not say
             and progress.mode is Mode.REPLICATE
             and progress.awaited_index <= progress.commit_sent
         )
-        if self.reads.waiting and self.reads.may_have_answers(self.configuration.quorum - 1):
+        if self.reads.waiting and self.reads.may_have_answers(node.configuration.quorum - 1):
             self._confirm_reads()
-        self._heard_from(peer, now)
+        node.on_follower_answered(peer, now)
 
-    def _commit_by_majority(self) -> None:
+    def commit_by_majority(self) -> None:
         """Commit what a majority has on disk, up to an entry of this term (Raft 5.4.2)."""
+        node = self._node
         matches: list[int] = []
-        for voter in self.configuration.voters:
-            if voter == self.host_id:
-                matches.append(self.journal.durable_last)
+        for voter in node.configuration.voters:
+            if voter == node.host_id:
+                matches.append(node.journal.durable_last)
             else:
                 progress = self.progress[voter]
                 matches.append(progress.match if progress.counts else 0)
         self._commit_up_to(committed_by(matches))
 
     def _commit_up_to(self, index: int) -> None:
-        if index > self.commit_index and self.journal.term_at(index) == self.term:
-            self.commit_index = index
-            self._commit_moved_at = self._clock.monotonic()
-            self.journal.setRaftCommitIndex(index)
-            if self.journal.doubt:
-                self._end_doubt()
-            self._committed()
-
-    def on_durable(self) -> None:
-        if self.role == LEADER:
-            self._commit_by_majority()
-        else:
-            super().on_durable()
+        node = self._node
+        if index > node.commit_index and node.journal.term_at(index) == node.term:
+            node.commit_index = index
+            self._commit_moved_at = node.clock.monotonic()
+            node.journal.setRaftCommitIndex(index)
+            node.on_committed()
 
     def _confirm_reads(self) -> None:
         rounds = [
-            self.reads.round if voter == self.host_id else self.progress[voter].read_confirmed
-            for voter in self.configuration.voters
+            self.reads.round if voter == self._node.host_id else self.progress[voter].read_confirmed
+            for voter in self._node.configuration.voters
         ]
         for index, reads in self.reads.confirm(committed_by(rounds)):
             for done in reads:
@@ -349,7 +344,7 @@ class LeaderRules(ElectionRules):
 
     def ask_read_point(self, done: ReadDone) -> None:
         """Call `done(index)` once a majority confirms this leader, or else `done(None)`."""
-        if self.role != LEADER:
+        if self._node.role != LEADER:
             done(None)
         else:
             self.reads.ask(done)
@@ -358,39 +353,43 @@ class LeaderRules(ElectionRules):
 
     def _check_quorum(self, now: float) -> None:
         """Step down if a majority has not answered within `election_max_s`. The base waits 30 s."""
-        bound = now - self.settings.election_max_s
+        node = self._node
+        bound = now - node.settings.election_max_s
         heard = {
-            peer for peer, known in self.progress.items() if known.counts and known.heard_at > bound
+            peer
+            for peer, progress in self.progress.items()
+            if progress.counts and progress.heard_at > bound
         }
-        if not self._is_majority(heard | {self.host_id}) and self.configuration.voters != (
-            self.host_id,
-        ):
-            self._step_down(self.term)
+        if not node.is_majority(heard | {node.host_id}):
+            node.step_down(node.term)
+
+    def is_overtaken(self, index: int) -> bool:
+        """Return whether this host leads, and another voter has an entry after `index` on disk."""
+        is_voter = self._node.configuration.is_voter
+        return any(
+            progress.held > index and is_voter(peer) for peer, progress in self.progress.items()
+        )
 
     def silent_voters(self) -> set[str]:
         """Return the voters that have not answered this leader for `election_min_s`."""
-        bound = self._clock.monotonic() - self.settings.election_min_s
+        node = self._node
+        bound = node.clock.monotonic() - node.settings.election_min_s
         silent = {peer for peer, progress in self.progress.items() if progress.heard_at < bound}
-        return silent.intersection(self.configuration.voters)
+        return silent.intersection(node.configuration.voters)
 
     # --- the leader's part of a turn --------------------------------------------------------------
 
-    def _lead(self, now: float) -> None:
+    def check(self, now: float) -> None:
         """Do the leader's periodic checks, which need not run on every turn."""
-        if self.storage_full:
-            self._step_down(self.term)
+        node = self._node
+        if node.storage_full:
+            node.step_down(node.term)
             return
-        away_s = now - self.lead_again_at
-        if away_s > self.settings.election_min_s:  # do not count this host's stall as silence
+        stalled_s = now - self.check_due_at
+        if stalled_s > node.settings.election_min_s:  # do not count this host's stall as silence
             for progress in self.progress.values():
-                progress.heard_at = min(now, progress.heard_at + away_s)
-        self.lead_again_at = now + self.settings.heartbeat_s / 4
+                progress.heard_at = min(now, progress.heard_at + stalled_s)
+        self.check_due_at = now + node.settings.heartbeat_s / 4
         self._check_quorum(now)
         if self.reads.waiting:  # a configuration with fewer voters may confirm by itself
             self._confirm_reads()
-
-    def _committed(self) -> None:
-        """A hook for subclasses, called when the commit index advances."""
-
-    def _heard_from(self, peer: str, now: float) -> None:
-        """A hook for subclasses, called when a follower answers."""

@@ -5,85 +5,74 @@ resume if the target does not take over in time. The base, in contrast, rejects 
 the target is already up to date, and does not report the outcome.
 """
 
-# pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from quorate.core.errors import MembershipRefused, NotCommitted, NotLeader, QuorateError
-from quorate.core.raft.leader import LeaderRules
+from quorate.core.raft.leader import Leadership
 from quorate.core.raft.node_state import LEADER
 
+if TYPE_CHECKING:
+    from quorate.core.raft.node import RaftNode
+
 Done = Callable[[QuorateError | None], None]
-DEFER_S = 60.0
-"""How long a host that was found to be slow lets the others campaign first."""
 
 
-class HandoverRules(LeaderRules):
-    """The rules for transferring leadership."""
+class LeadershipTransfer:
+    """Hands the leadership to another voter, on request or because this host is slow."""
 
-    transfer_target: str | None = None
-    _transfer_deadline = 0.0
-    _told_to_stand = False
+    def __init__(self, node: RaftNode, leadership: Leadership) -> None:
+        self._node = node
+        self._leadership = leadership
+        self.target: str | None = None
+        """The successor, while a transfer is in progress."""
+        self._deadline = 0.0
+        self._timeout_now_sent = False
+        self._done: Done | None = None
 
-    def __init__(self, **options: object) -> None:
-        self._transfer_waiters: list[Done] = []
-        super().__init__(**options)
+    def on_leadership_lost(self) -> None:
+        self._finish(None)
 
-    def _lead(self, now: float) -> None:
-        super()._lead(now)
-        if self.role == LEADER:
-            self._hand_over(now)
-
-    def _lost_leadership(self) -> None:
-        super()._lost_leadership()
-        self._end_transfer(None)
-
-    def transfer(self, target: str | None, done: Done) -> None:
+    def start(self, target: str | None, done: Done) -> None:
         """Transfer the leadership to `target`, or by default to the most up-to-date voter.
 
         Calls `done(None)` once this host no longer leads, or `done(error)` if the transfer fails.
         """
-        if self.role != LEADER:
-            done(NotLeader("only the leader can transfer the leadership", leader=self.leader))
+        node = self._node
+        if node.role != LEADER:
+            done(NotLeader("only the leader can transfer the leadership", leader=node.leader))
             return
-        others = [voter for voter in self.configuration.voters if voter != self.host_id]
-        candidates = [
-            peer for peer in others if self.progress[peer].connected and self.progress[peer].counts
-        ]
-        if target == self.host_id:
+        others = [voter for voter in node.configuration.voters if voter != node.host_id]
+        progress = self._leadership.progress
+        candidates = [peer for peer in others if progress[peer].connected and progress[peer].counts]
+        if target == node.host_id:
             done(None)
             return
         if target is not None and target not in others:
             done(
                 MembershipRefused(
-                    f"{target!r} cannot lead: voters are {', '.join(self.configuration.voters)}"
+                    f"{target!r} cannot lead: voters are {', '.join(node.configuration.voters)}"
                 )
             )
             return
         if target is None:
-            target = max(candidates, key=lambda peer: self.progress[peer].match, default=None)
+            target = max(candidates, key=lambda peer: progress[peer].match, default=None)
         if target is None or target not in candidates:
             why = (
                 f"the leadership cannot go to {target}: no link to it"
                 if target
                 else "the leadership cannot be transferred: no other voter is reachable"
             )
-            done(NotCommitted(why, leader=self.host_id))
+            done(NotCommitted(why, leader=node.host_id))
             return
-        self._end_transfer(
-            NotCommitted("another leadership transfer was requested", leader=self.host_id)
-        )
-        self.transfer_target = target
-        self._told_to_stand = False
-        self._transfer_deadline = self._clock.monotonic() + self.settings.transfer_timeout_s
-        self._transfer_waiters.append(done)
-        self._hand_over(self._clock.monotonic())
-
-    def is_overtaken(self, index: int) -> bool:
-        """Return whether this host leads, and another voter has an entry after `index` on disk."""
-        is_voter = self.configuration.is_voter
-        return any(known.held > index and is_voter(peer) for peer, known in self.progress.items())
+        self._finish(NotCommitted("another leadership transfer was requested", leader=node.host_id))
+        self.target = target
+        self._timeout_now_sent = False
+        self._deadline = node.clock.monotonic() + node.settings.transfer_timeout_s
+        self._done = done
+        self.advance(node.clock.monotonic())
 
     def resign(self, why: str, *, needs_majority: bool = True) -> None:
         """Leave the leadership to the other voters for a while, because this host is slow.
@@ -96,41 +85,41 @@ class HandoverRules(LeaderRules):
             needs_majority: Whether a leader stays unless the other voters that it hears are a
                 majority.
         """
-        now = self._clock.monotonic()
-        self._defers_until = now + DEFER_S
-        heard_since = now - self.settings.election_max_s
+        node = self._node
+        now = node.clock.monotonic()
+        node.elections.defer(now)
+        heard_since = now - node.settings.election_max_s
         others = [
             peer
-            for peer, progress in self.progress.items()
+            for peer, progress in self._leadership.progress.items()
             if progress.connected
-            and progress.held >= self.term_start
+            and progress.held >= self._leadership.term_start
             and progress.heard_at > heard_since
-            and self.configuration.is_voter(peer)
+            and node.configuration.is_voter(peer)
         ]
-        is_replaceable = self._is_majority(set(others)) if needs_majority else bool(others)
-        if self.role == LEADER and is_replaceable:
-            self.on_notice(f"this host gives up the leadership, because {why}")
-            successor = max(others, key=lambda peer: self.progress[peer].held)
-            self.outbox.post(
-                successor, {"type": "timeout_now", "term": self.term, "resigned": True}
+        is_replaceable = node.is_majority(set(others)) if needs_majority else bool(others)
+        if node.role == LEADER and is_replaceable:
+            node.on_notice(f"this host gives up the leadership, because {why}")
+            successor = max(others, key=lambda peer: self._leadership.progress[peer].held)
+            node.outbox.post(
+                successor, {"type": "timeout_now", "term": node.term, "resigned": True}
             )
-            self._step_down(self.term)
+            node.step_down(node.term)
 
-    def _hand_over(self, now: float) -> None:
+    def advance(self, now: float) -> None:
         """Tell the target to campaign once it has the whole log, or abort at the deadline."""
-        target = self.transfer_target
+        node = self._node
+        target, progress = self.target, self._leadership.progress
         if target is None:
             return
-        if now >= self._transfer_deadline or target not in self.progress:
-            self._end_transfer(
-                NotCommitted(f"{target} did not take over in time", leader=self.host_id)
-            )
-        elif not self._told_to_stand and self.progress[target].match == self.journal.last_index:
-            self._told_to_stand = True
-            self.outbox.post(target, {"type": "timeout_now", "term": self.term})
+        if now >= self._deadline or target not in progress:
+            self._finish(NotCommitted(f"{target} did not take over in time", leader=node.host_id))
+        elif not self._timeout_now_sent and progress[target].match == node.journal.last_index:
+            self._timeout_now_sent = True
+            node.outbox.post(target, {"type": "timeout_now", "term": node.term})
 
-    def _end_transfer(self, error: QuorateError | None) -> None:
-        self.transfer_target = None
-        waiters, self._transfer_waiters = self._transfer_waiters, []
-        for done in waiters:
+    def _finish(self, error: QuorateError | None) -> None:
+        self.target = None
+        done, self._done = self._done, None
+        if done is not None:
             done(error)

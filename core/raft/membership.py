@@ -13,17 +13,21 @@ majority of the new voters has confirmed it: each has answered a message that wa
 request, from the folder that the new configuration names, and holds every committed entry.
 """
 
-# pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from quorate.core.errors import MembershipRefused, NotLeader, OutcomeUnknown
 from quorate.core.raft.entries import pack_configuration
-from quorate.core.raft.leadership_transfer import Done, HandoverRules
+from quorate.core.raft.leader import Leadership
+from quorate.core.raft.leadership_transfer import Done
 from quorate.core.raft.members import Change, Configuration, NotNow, changed
 from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.progress import Mode
+
+if TYPE_CHECKING:
+    from quorate.core.raft.node import RaftNode
 
 FAREWELL_S = 10.0
 """How long the leader keeps trying to notify a removed host."""
@@ -41,34 +45,33 @@ class _Request:
     deadline: float
 
 
-class MembershipRules(HandoverRules):
-    """The rules for changing the group's membership."""
+class Membership:
+    """Adds, promotes, demotes and removes members while this host leads."""
 
-    def __init__(self, **options: object) -> None:
-        self._change_waiters: list[tuple[int, Done]] = []
-        self._request: _Request | None = None
-        self._farewells: dict[str, tuple[int, float]] = {}
-        super().__init__(**options)
+    def __init__(self, node: RaftNode, leadership: Leadership) -> None:
+        self._node = node
+        self._leadership = leadership
+        self.request: _Request | None = None
+        self.uncommitted: list[tuple[int, Done]] = []
+        """The index and the callback of each change that is appended but not committed."""
+        self.farewells: dict[str, tuple[int, float]] = {}
+        """The removed hosts that must still be notified: the removal's index, and a deadline."""
 
-    def _lead(self, now: float) -> None:
-        super()._lead(now)
-        if self.role == LEADER:
-            self._advance_request(now)
-            self._check_folders(now)
-        if self.role == LEADER:
-            self._promote_staging(now)
-        if self.role == LEADER:
-            self._leave_if_removed()
-        for peer in [p for p, (_, until) in self._farewells.items() if now >= until]:
+    def check(self, now: float) -> None:
+        """Do the leader's periodic checks of the membership."""
+        self._advance_request(now)
+        self._check_folders(now)
+        self._promote_staging(now)
+        self._leave_if_removed()
+        for peer in [p for p, (_, until) in self.farewells.items() if now >= until]:
             self._forget_removed(peer)
 
-    def _lost_leadership(self) -> None:
-        super()._lost_leadership()
-        self._farewells = {}
-        request, self._request = self._request, None
+    def on_leadership_lost(self) -> None:
+        self.farewells = {}
+        request, self.request = self.request, None
         if request is not None:
             request.done(NotNow("the leadership was lost before the change started; retry"))
-        waiters, self._change_waiters = self._change_waiters, []
+        waiters, self.uncommitted = self.uncommitted, []
         for _, done in waiters:
             done(
                 OutcomeUnknown(
@@ -76,22 +79,21 @@ class MembershipRules(HandoverRules):
                 )
             )
 
-    def _heard_from(self, peer: str, now: float) -> None:
-        if self.transfer_target is not None:
-            self._hand_over(now)
-        if peer in self._farewells:
+    def on_follower_answered(self, peer: str, now: float) -> None:
+        if peer in self.farewells:
             self._send_farewell(peer)
-        if self._request is not None:
+        if self.request is not None:
             self._advance_request(now)
 
-    def _committed(self) -> None:
-        while self._change_waiters and self._change_waiters[0][0] <= self.commit_index:
-            self._change_waiters.pop(0)[1](None)
+    def on_committed(self) -> None:
+        while self.uncommitted and self.uncommitted[0][0] <= self._node.commit_index:
+            self.uncommitted.pop(0)[1](None)
 
     def change_members(self, change: Change, done: Done) -> None:
         """Request a membership change. Calls `done(None)` once it commits, or `done(error)`."""
-        if self.role != LEADER:
-            done(NotLeader("only the leader can change the membership", leader=self.leader))
+        node = self._node
+        if node.role != LEADER:
+            done(NotLeader("only the leader can change the membership", leader=node.leader))
             return
         refusal = self._change_refusal()
         if refusal is not None:
@@ -99,30 +101,32 @@ class MembershipRules(HandoverRules):
             return
         try:
             change = self._with_folder(change)
-            self._check_reachable(change, changed(self.configuration, change))
+            self._check_reachable(change, changed(node.configuration, change))
         except MembershipRefused as error:
             done(error)
             return
-        now = self._clock.monotonic()
-        deadline = now + self.settings.election_max_s
-        self._request = _Request(change, done, self.reads.round + 1, self.commit_index, deadline)
-        self.reads.ask(lambda _: None)  # every follower answers a read round
+        now = node.clock.monotonic()
+        deadline = now + node.settings.election_max_s
+        self.request = _Request(
+            change, done, self._leadership.reads.round + 1, node.commit_index, deadline
+        )
+        self._leadership.reads.ask(lambda _: None)  # every follower answers a read round
         self._advance_request(now)
 
     def _advance_request(self, now: float) -> None:
         """Append the waiting change once it is confirmed, or fail it at its deadline."""
-        request = self._request
+        request = self.request
         if request is None or self._is_changing():
             return
         change = request.change
-        after = changed(self.configuration, change)
+        after = changed(self._node.configuration, change)
         if self._is_confirmed(request, after):
-            self._request = None
+            self.request = None
             self._start(change, after, request.done)
         elif change.force and self._demote_for(request, after, now):
             return
         elif now >= request.deadline:
-            self._request = None
+            self.request = None
             silent = ", ".join(v for v in after.voters if not self._confirms(v, request, after))
             request.done(
                 NotNow(
@@ -133,20 +137,20 @@ class MembershipRules(HandoverRules):
 
     def _is_confirmed(self, request: _Request, after: Configuration) -> bool:
         """Whether a majority of the voters in `after` is known to work."""
-        if after.voters == self.configuration.voters:
+        if after.voters == self._node.configuration.voters:
             return True
         return sum(self._confirms(voter, request, after) for voter in after.voters) >= after.quorum
 
     def _confirms(self, voter: str, request: _Request, after: Configuration) -> bool:
-        if voter == self.host_id:
+        if voter == self._node.host_id:
             return True
-        known = self.progress[voter]
+        progress = self._leadership.progress[voter]
         return (
-            known.connected
-            and known.mode is Mode.REPLICATE
-            and known.read_acked >= request.read_round
-            and known.match >= request.commit_index
-            and after.names(voter, known.folder or "")
+            progress.connected
+            and progress.mode is Mode.REPLICATE
+            and progress.read_acked >= request.read_round
+            and progress.match >= request.commit_index
+            and after.names(voter, progress.folder or "")
         )
 
     def _demote_for(self, request: _Request, after: Configuration, now: float) -> bool:
@@ -154,54 +158,56 @@ class MembershipRules(HandoverRules):
 
         The demoted member is promoted again when it has caught up, whatever its folder is then.
         """
-        hopeful = [voter for voter in after.voters if self._may_answer(voter, after)]
+        reachable = [voter for voter in after.voters if self._may_answer(voter, after)]
         is_late = now >= request.deadline
-        if len(hopeful) >= after.quorum and not is_late:
+        if len(reachable) >= after.quorum and not is_late:
             return False
         for voter in after.voters:
-            if self._confirms(voter, request, after) or (voter in hopeful and not is_late):
+            if self._confirms(voter, request, after) or (voter in reachable and not is_late):
                 continue
-            step = changed(self.configuration, Change("renew", voter))
+            step = changed(self._node.configuration, Change("renew", voter))
             if len(after.voters) > 1 and self._is_confirmed(request, step):
-                self.on_notice(
+                self._node.on_notice(
                     f"host {voter} loses its vote until it has caught up, because the forced "
                     f"removal of {request.change.id} would otherwise leave no majority"
                 )
-                self._enact(step)
+                self._append(step)
                 return True
         return False
 
     def _start(self, change: Change, after: Configuration, done: Done) -> None:
-        index = self.journal.last_index + 1
-        if change.kind == "remove" and change.id in self.progress:
-            self._farewells[change.id] = (index, self._clock.monotonic() + FAREWELL_S)
+        node = self._node
+        index = node.journal.last_index + 1
+        if change.kind == "remove" and change.id in self._leadership.progress:
+            self.farewells[change.id] = (index, node.clock.monotonic() + FAREWELL_S)
         elif change.kind == "add":
             self._forget_removed(change.id)
         elif change.kind == "renew":
-            self.on_notice(
+            node.on_notice(
                 f"host {change.id} came back with another data folder: it has lost its data, and "
                 "is re-added as a non-voting member until it has caught up"
             )
-        self._change_waiters.append((index, done))
-        self._enact(after)
+        self.uncommitted.append((index, done))
+        self._append(after)
 
-    def _enact(self, configuration: Configuration) -> None:
-        index = self.journal.last_index + 1
-        self.journal.add(pack_configuration(configuration), index, self.term)
-        self._adopt(index, configuration)
+    def _append(self, configuration: Configuration) -> None:
+        node = self._node
+        index = node.journal.last_index + 1
+        node.journal.add(pack_configuration(configuration), index, node.term)
+        node.adopt(index, configuration)
 
     def _with_folder(self, change: Change) -> Change:
         """Add the folder that has caught up to a promotion."""
-        if change.kind != "promote" or not self.configuration.group:
+        if change.kind != "promote" or not self._node.configuration.group:
             return change
-        progress = self.progress.get(change.id)
-        if change.id in self.configuration and (progress is None or not progress.folder):
+        progress = self._leadership.progress.get(change.id)
+        if change.id in self._node.configuration and (progress is None or not progress.folder):
             raise NotNow(f"host {change.id!r} was not heard from yet; retry once it is connected")
         return replace(change, folder="" if progress is None else progress.folder or "")
 
     def _check_reachable(self, change: Change, after: Configuration) -> None:
         """Reject a change immediately if its new voters are known to have no majority."""
-        if change.force or after.voters == self.configuration.voters:
+        if change.force or after.voters == self._node.configuration.voters:
             return
         missing = [voter for voter in after.voters if not self._may_answer(voter, after)]
         if len(after.voters) - len(missing) >= after.quorum:
@@ -222,77 +228,87 @@ class MembershipRules(HandoverRules):
 
     def _may_answer(self, voter: str, after: Configuration) -> bool:
         """Return whether `voter` was heard recently, from a folder that `after` allows."""
-        if voter == self.host_id:
+        node = self._node
+        if voter == node.host_id:
             return True
-        known = self.progress[voter]
-        bound = self._clock.monotonic() - 2 * self.settings.election_max_s
-        is_named = known.folder is None or after.names(voter, known.folder)
-        return is_named and known.connected and known.heard_at > bound
+        progress = self._leadership.progress[voter]
+        bound = node.clock.monotonic() - 2 * node.settings.election_max_s
+        is_named = progress.folder is None or after.names(voter, progress.folder)
+        return is_named and progress.connected and progress.heard_at > bound
 
     # --- folders ----------------------------------------------------------------------------------
 
     def _check_folders(self, now: float) -> None:
         """Demote a voter that has lost its folder, or assign IDs to a group that has none."""
+        node = self._node
         if self._change_refusal() is not None:
             return
-        if not self.configuration.group:
-            self._identify()
+        if not node.configuration.group:
+            self._assign_ids()
             return
-        for voter in self.configuration.voters:
-            known = self.progress.get(voter)
-            if known is None or known.counts or now - known.since < self.settings.renew_after_s:
+        for voter in node.configuration.voters:
+            progress = self._leadership.progress.get(voter)
+            if (
+                progress is None
+                or progress.counts
+                or now - progress.since < node.settings.renew_after_s
+            ):
                 continue
             self.change_members(Change("renew", voter), lambda _: None)
             return
 
-    def _identify(self) -> None:
+    def _assign_ids(self) -> None:
         """Assign the IDs once every member has reported a folder with all that it acknowledged."""
-        folders = {self.host_id: self.journal.folder_id}
-        for peer, known in self.progress.items():
-            if known.match >= known.due:
-                folders[peer] = known.folder or ""
-        if all(folders.get(member.id) for member in self.configuration.members):
-            group = f"{self._rng.getrandbits(64):016x}"
-            self._enact(self.configuration.identified(group, folders))
+        node = self._node
+        folders = {node.host_id: node.journal.folder_id}
+        for peer, progress in self._leadership.progress.items():
+            if progress.match >= progress.due:
+                folders[peer] = progress.folder or ""
+        if all(folders.get(member.id) for member in node.configuration.members):
+            group = f"{node.rng.getrandbits(64):016x}"
+            self._append(node.configuration.identified(group, folders))
 
     def _change_refusal(self) -> str | None:
         """Return why no membership change may start now, or None (S4)."""
-        if self.commit_index < self.term_start:
+        node = self._node
+        if node.commit_index < self._leadership.term_start:
             return "this leader has not committed an entry of its term yet; retry in a moment"
-        if not self.configuration.is_voter(self.host_id):
+        if not node.configuration.is_voter(node.host_id):
             return "this leader has no vote and is handing over; retry with the new leader"
-        if self._request is not None or self._is_changing():
+        if self.request is not None or self._is_changing():
             return "another membership change is not committed yet; retry when it is"
-        if self.transfer_target is not None:
+        if node.transfer.target is not None:
             return "the leadership is being transferred; retry with the new leader"
         return None
 
     def _is_changing(self) -> bool:
-        return self.configuration_index > self.commit_index
+        return self._node.configuration_index > self._node.commit_index
 
     def _send_farewell(self, peer: str) -> None:
         """Notify a removed host once its removal is committed, and stop replicating to it."""
-        index, _ = self._farewells.get(peer, (None, 0.0))
-        if index is not None and self.commit_index >= index:
-            self.outbox.post(peer, {"type": "removed", "term": self.term, "index": index})
+        node = self._node
+        index, _ = self.farewells.get(peer, (None, 0.0))
+        if index is not None and node.commit_index >= index:
+            node.outbox.post(peer, {"type": "removed", "term": node.term, "index": index})
             self._forget_removed(peer)
 
     def _forget_removed(self, peer: str) -> None:
         """Stop replicating to a removed host, and discard its progress."""
-        if self._farewells.pop(peer, None) is not None:
-            self.progress.pop(peer, None)
+        if self.farewells.pop(peer, None) is not None:
+            self._leadership.untrack(peer)
 
     def _promote_staging(self, now: float) -> None:
         """Make voters of staging members that have caught up."""
-        for member in self.configuration.members:
-            progress = self.progress.get(member.id)
+        node = self._node
+        for member in node.configuration.members:
+            progress = self._leadership.progress.get(member.id)
             if member.role != "staging" or progress is None or progress.mode is not Mode.REPLICATE:
                 continue
-            lag = self.journal.last_index - progress.match
-            alive = now - progress.heard_at < self.settings.election_min_s
+            lag = node.journal.last_index - progress.match
+            alive = now - progress.heard_at < node.settings.election_min_s
             if (
                 alive
-                and lag <= self.settings.staging_lag_entries_max
+                and lag <= node.settings.staging_lag_entries_max
                 and self._change_refusal() is None
             ):
                 self.change_members(Change("promote", member.id), lambda _: None)
@@ -300,9 +316,12 @@ class MembershipRules(HandoverRules):
 
     def _leave_if_removed(self) -> None:
         """Hand over and step down if a committed configuration has taken this leader's vote."""
-        if self.configuration.is_voter(self.host_id) or self._is_changing():
+        node = self._node
+        if node.configuration.is_voter(node.host_id) or self._is_changing():
             return
-        best = max(self.configuration.voters, key=lambda voter: self.progress[voter].held)
-        self.outbox.post(best, {"type": "timeout_now", "term": self.term})
-        self.removed = self.host_id not in self.configuration
-        self._step_down(self.term)
+        best = max(
+            node.configuration.voters, key=lambda voter: self._leadership.progress[voter].held
+        )
+        node.outbox.post(best, {"type": "timeout_now", "term": node.term})
+        node.removed = node.host_id not in node.configuration
+        node.step_down(node.term)

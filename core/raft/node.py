@@ -1,7 +1,8 @@
-"""`RaftNode`: the complete Raft engine, with the dispatch of messages.
+"""`RaftNode`: one Raft member, composed of five parts that each own their state.
 
-The engine does no I/O. It reads the given clock, stages changes in the journal and queues messages
-in its outbox. `driver.py` decides when they reach the disk, the network and the state machine.
+The node passes each message to its part, makes the changes of role, and notifies the parts of them.
+It does no I/O: it stages changes in the journal and queues messages in its outbox. `driver.py`
+decides when they reach the disk, the network and the state machine.
 """
 
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
@@ -15,10 +16,14 @@ from pysyncobj.config import FAIL_REASON
 from pysyncobj.node import Node
 
 from quorate.core.raft import entries
+from quorate.core.raft.elections import Elections
+from quorate.core.raft.follower import Follower
+from quorate.core.raft.leader import Leadership
+from quorate.core.raft.leadership_transfer import LeadershipTransfer
 from quorate.core.raft.members import Configuration
-from quorate.core.raft.membership import MembershipRules
+from quorate.core.raft.membership import Membership
 from quorate.core.raft.messages import Message, check_shape
-from quorate.core.raft.node_state import CANDIDATE, LEADER, ROLE_NAMES
+from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER, ROLE_NAMES, NodeState
 from quorate.core.raft.progress import Mode
 from quorate.core.raft.reject_reasons import Refusal
 
@@ -26,7 +31,7 @@ FROM_STRANGERS = frozenset({"pre_vote", "vote"})
 """The messages accepted from a host outside the configuration, so it can be told of its removal."""
 
 
-class RaftNode(MembershipRules):
+class RaftNode(NodeState):
     """One Raft member. `docs/raft.md` lists where each hazard of the base is fixed."""
 
     sync_overdue = False
@@ -34,16 +39,21 @@ class RaftNode(MembershipRules):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
+        self.follower = Follower(self)
+        self.elections = Elections(self)
+        self.leadership = Leadership(self)
+        self.transfer = LeadershipTransfer(self, self.leadership)
+        self.membership = Membership(self, self.leadership)
         self._forwarders: set[str] = set()
         self._handlers: dict[str, Callable[[str, Message], None]] = {
-            "append": self._on_append,
-            "append_ack": self._on_append_ack,
-            "pre_vote": self._on_pre_vote,
-            "pre_vote_reply": self._on_pre_vote_reply,
-            "vote": self._on_vote,
-            "vote_reply": self._on_vote_reply,
-            "timeout_now": self._on_timeout_now,
-            "removed": self._on_removed,
+            "append": self.follower.on_append,
+            "append_ack": self.leadership.on_append_ack,
+            "pre_vote": self.elections.on_pre_vote,
+            "pre_vote_reply": self.elections.on_pre_vote_reply,
+            "vote": self.elections.on_vote,
+            "vote_reply": self.elections.on_vote_reply,
+            "timeout_now": self.elections.on_timeout_now,
+            "removed": self.elections.on_removed,
         }
 
     # --- one turn ---------------------------------------------------------------------------------
@@ -52,9 +62,12 @@ class RaftNode(MembershipRules):
         """Run the timers and append waiting commands. Messages were already handled on arrival."""
         if self.role != LEADER:
             if now >= self.election_deadline:
-                self._check_election(now)
-        elif now >= self.lead_again_at or self.transfer_target is not None or self.storage_full:
-            self._lead(now)
+                self.elections.on_timeout(now)
+        elif now >= self.leadership.check_due_at or self.transfer.target or self.storage_full:
+            self.leadership.check(now)
+            if self.role == LEADER:  # the check may have made it step down
+                self.transfer.advance(now)
+                self.membership.check(now)
         if self.role == LEADER:
             if self._waiting or self._forwarders:
                 self._append_waiting()
@@ -66,7 +79,7 @@ class RaftNode(MembershipRules):
     def _onTick(self, timeToWait: float = 0.0) -> None:
         """Replaced: the base elects, commits, applies, sends and compacts in one tick, and sends
         before anything is on disk."""
-        self.decide(self._clock.monotonic())
+        self.decide(self.clock.monotonic())
 
     def receive(self, peer: str, message: Message) -> None:
         """Handle one message from an authenticated peer.
@@ -89,7 +102,7 @@ class RaftNode(MembershipRules):
         It may be a removed member that has not been notified yet. Or it may be a valid leader that
         was added after this host's configuration, or is completing its own removal.
         """
-        if peer in self.progress or not self.configuration.members:
+        if peer in self.leadership.progress or not self.configuration.members:
             return True
         may_lead = message["type"] == "append" and message["term"] >= self.term
         return may_lead or message["type"] in FROM_STRANGERS
@@ -115,10 +128,10 @@ class RaftNode(MembershipRules):
 
     def has_work_for(self, peer: str) -> bool:
         """Return whether an acknowledgement from `peer` has left work that needs a turn."""
-        progress = self.progress.get(peer)
+        progress = self.leadership.progress.get(peer)
         if progress is None:
             return True
-        is_planned = progress.is_batched and self.send_due_at < math.inf
+        is_planned = progress.is_batched and self.leadership.send_due_at < math.inf
         return (
             self.commit_index > self.applied_index
             or (progress.next <= self.journal.last_index and not is_planned)
@@ -126,38 +139,98 @@ class RaftNode(MembershipRules):
             or (progress.has_waiters and progress.commit_sent < self.commit_index)
             or bool(self.outbox.queue)
             or self.journal.dirty
-            or self.transfer_target is not None
+            or self.transfer.target is not None
         )
 
-    def found(self, configuration: Configuration, *, stand: bool) -> None:
+    def bootstrap(self, configuration: Configuration, *, campaign: bool) -> None:
         """Bootstrap a new group by writing its first configuration at the base of the log."""
         self.journal.bootstrap(configuration)
-        self._adopt(self.journal.base_index, configuration)
-        if stand:
-            self.election_deadline = self._clock.monotonic()
+        self.adopt(self.journal.base_index, configuration)
+        if campaign:
+            self.election_deadline = self.clock.monotonic()
 
-    # --- snapshots (the bytes travel in snapshot_transfer.py) -------------------------------------
+    # --- transitions ------------------------------------------------------------------------------
 
-    def accept_leader(self, peer: str, term: int) -> bool:
-        """Follow the sender of a leader's message, or return False if its term is outdated."""
-        if term < self.term:
-            self._send_ack(peer, ok=False)
-            return False
-        self._follow(peer, term)
-        return True
+    def step_down(self, term: int) -> None:
+        """Become a follower without a leader in `term`, which is at least the current term."""
+        was_leader = self.role == LEADER
+        if term > self.term:
+            self.set_term(term, None)
+        self._set_role(FOLLOWER)
+        self.forget_leader()
+        self.reset_election_timer()
+        if was_leader:
+            self.leadership.on_leadership_lost()
+            self._refuse_waiting()
+            self.transfer.on_leadership_lost()
+            self.membership.on_leadership_lost()
 
-    def install_snapshot(
-        self, index: int, term: int, configuration: Configuration, generation: str
-    ) -> None:
-        """Stage the reset of the log to the snapshot at (`index`, `term`), as one change.
+    def follow(self, leader: str, term: int) -> None:
+        """Accept `leader` for `term`, after receiving a message that only a leader sends."""
+        if term > self.term or self.role != FOLLOWER:
+            if term == self.term and self.role == LEADER:
+                raise self.broken(
+                    f"{leader} and this host both lead term {term}: two leaders in one term"
+                )
+            self.step_down(term)
+        if self.leader != leader:
+            if self.leader is not None:
+                raise self.broken(f"{leader} and {self.leader} both lead term {term}")
+            self.follower.reset()
+            self.leader = leader
+        self.elections.on_leader_heard()
 
-        This commits only the snapshot, never an unverified tail (S1, S10).
-        """
-        self.journal.reset_to(index, term, configuration, generation)
-        at, newest = self.journal.configuration_at(self.journal.last_index)
-        self._adopt(at, newest)
-        self.commit_index = max(self.commit_index, index)
-        self.verified = max(self.verified, index)
+    def forget_leader(self) -> None:
+        self.leader = None
+        self.follower.reset()
+
+    def become_candidate(self) -> None:
+        self.forget_leader()
+        self._set_role(CANDIDATE)
+        self.set_term(self.term + 1, self.host_id)
+        self.reset_election_timer()
+
+    def become_leader(self) -> None:
+        self._begin_own_term()
+        self.leadership.on_elected()
+
+    def adopt(self, index: int, configuration: Configuration) -> None:
+        """Use the configuration at log position `index`, whether it is committed or not."""
+        before = self.configuration
+        self._set_configuration(index, configuration)
+        if self.role == LEADER:
+            self.leadership.on_configuration(before)
+
+    # --- events that concern several parts --------------------------------------------------------
+
+    def on_peer(self, peer: str, *, up: bool) -> None:
+        """Handle a link going up or down."""
+        if up:
+            self.connected_peers.add(peer)
+        else:
+            self.connected_peers.discard(peer)
+            self.elections.on_link_down(peer)
+        self.leadership.on_peer(peer, up=up)
+
+    def on_durable(self) -> None:
+        if self.role == LEADER:
+            self.leadership.commit_by_majority()
+        else:
+            self.follower.on_durable()
+
+    # The next two run for every entry on the leader, so they call only the parts that have work.
+
+    def on_follower_answered(self, peer: str, now: float) -> None:
+        if self.transfer.target is not None:
+            self.transfer.advance(now)
+        if self.membership.request or self.membership.farewells:
+            self.membership.on_follower_answered(peer, now)
+
+    def on_committed(self) -> None:
+        if self.journal.doubt:
+            self.follower.end_doubt()
+        if self.membership.uncommitted:
+            self.membership.on_committed()
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -169,7 +242,7 @@ class RaftNode(MembershipRules):
         if refusal is not None:
             on_refused(refusal)
             return
-        self.enqueue(batch, on_refused)
+        self._enqueue(batch, on_refused)
         if origin is not None:
             self._forwarders.add(origin)
 
@@ -180,7 +253,7 @@ class RaftNode(MembershipRules):
             return Refusal.STORAGE_FULL
         if self.role != LEADER:
             return Refusal.NOT_LEADER if self.leader else Refusal.NO_LEADER
-        if self.transfer_target is not None:
+        if self.transfer.target is not None:
             return Refusal.TRANSFERRING
         if len(batch) > self.settings.batch_bytes_max:
             return Refusal.TOO_LARGE
@@ -192,14 +265,14 @@ class RaftNode(MembershipRules):
         Batches keep waiting during a flush of normal length, which makes the next entry larger, and
         while the log is full.
         """
-        if self.transfer_target is not None or (self.journal.flushing and not self.sync_overdue):
+        if self.transfer.target is not None or (self.journal.flushing and not self.sync_overdue):
             return
         journal, log_bytes_max = self.journal, self.settings.log_bytes_max
         while self._waiting and journal.bytes_since_base < log_bytes_max:
-            command = entries.pack_batches(self.take_batches(self.settings.entry_bytes_max))
+            command = entries.pack_batches(self._take_batches(self.settings.entry_bytes_max))
             journal.add(command, journal.last_index + 1, self.term)
         for peer in self._forwarders:
-            self.is_awaited(peer, journal.last_index)
+            self.leadership.mark_awaited(peer, journal.last_index)
         self._forwarders.clear()
 
     def on_applied(self, index: int) -> None:
@@ -218,16 +291,16 @@ class RaftNode(MembershipRules):
             "term": self.term,
             "commit_index": self.commit_index,
             "configuration_index": self.configuration_index,
-            "transfer_target": self.transfer_target,
+            "transfer_target": self.transfer.target,
             "storage_full": self.storage_full,
             "followers": {
                 peer: {
-                    "match": p.match,
-                    "next": p.next,
-                    "mode": p.mode.value,
-                    "connected": p.connected,
+                    "match": progress.match,
+                    "next": progress.next,
+                    "mode": progress.mode.value,
+                    "connected": progress.connected,
                 }
-                for peer, p in self.progress.items()
+                for peer, progress in self.leadership.progress.items()
             },
         }
 

@@ -1,9 +1,7 @@
-"""Adapts PySyncObj's `SyncObj` to quorate's journal, outbox, clock and random generator.
+"""The state that all parts of a Raft node read, kept in PySyncObj's `SyncObj` ("the base").
 
-The engine keeps the base's state (role, term, vote, leader, log, commit and applied index,
-members), its transitions (`__setState`, `__setCurrentTerm`, `__onBecomeLeader`),
-and its command queue. Each override in `follower.py`, `elections.py`,
-`leader.py` and `engine.py` says what it replaces and why. This module contains no Raft rules.
+The base holds the role, term, vote, leader, commit and applied index, members and command queue.
+This module gives it quorate's journal, outbox, clock and random generator, and has no Raft rules.
 """
 
 # The base is untyped, and its private fields are reached by their mangled names only here.
@@ -39,18 +37,12 @@ assert pysyncobj_pin.AUDITED_VERSION  # this import rejects any other PySyncObj
 
 
 def _alias(name: str) -> Any:
-    """Return a property by which `SyncObj` reaches an attribute of the engine as its own field."""
+    """Return a property by which `SyncObj` reaches an attribute of the node as its own field."""
     return property(attrgetter(name), lambda self, value: setattr(self, name, value))
 
 
-class NoPoller:
-    """A no-op replacement for the base's socket poller."""
-
-    def poll(self, timeout: float) -> None: ...
-
-
-class EngineBase(SyncObj):
-    """The state and helpers shared by the rule classes."""
+class NodeState(SyncObj):
+    """The variables of the Raft paper's figure 2 that a member has in every role."""
 
     # The base's constructor reads every attribute before it sets these.
     role: int = FOLLOWER
@@ -91,13 +83,12 @@ class EngineBase(SyncObj):
         self.journal = journal
         self.outbox = Outbox(journal)
         self.connected_peers: set[str] = set()
-        self._learners: set[str] = set()
+        self.learners: set[str] = set()
         """The members that are not about to become voters."""
-        self._clock = clock
-        self._rng = rng
+        self.clock = clock
+        self.rng = rng
         self.storage_full = False
         self.removed = False
-        self.heard_at = -1e9
         self.on_configuration: Callable[[Configuration], None] = lambda _: None
         self.on_notice: Callable[[str], None] = lambda _: None
         index, configuration = journal.configuration_at(journal.last_index)
@@ -108,7 +99,6 @@ class EngineBase(SyncObj):
             self._base_settings(config),
             transport=self.outbox,
         )
-        self._poller = NoPoller()
         self._waiting: deque[_Waiting] = self.__dict__["_SyncObj__commandsQueue"]._FastQueue__queue
         """The base's bounded queue of command batches. Only one thread uses it."""
         self.__dict__["_SyncObj__raftLog"] = journal
@@ -116,8 +106,8 @@ class EngineBase(SyncObj):
         self.vote = journal.getVotedForNodeId()
         self.commit_index = journal.getRaftCommitIndex()
         self.applied_index = journal.base_index
-        self._adopt(index, configuration)
-        self.election_deadline = clock.monotonic() + self._election_timeout()
+        self._set_configuration(index, configuration)
+        self.reset_election_timer()
         if configuration.voters == (host_id,):  # there is no leader to wait for
             self.election_deadline = clock.monotonic()
 
@@ -153,36 +143,46 @@ class EngineBase(SyncObj):
             and not self.removed
         )
 
-    def _is_majority(self, voters: set[str]) -> bool:
+    def is_majority(self, voters: set[str]) -> bool:
         return len(voters.intersection(self.configuration.voters)) >= self.configuration.quorum
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _election_timeout(self) -> float:
+    def election_timeout(self) -> float:
         low, high = self.settings.election_min_s, self.settings.election_max_s
-        return low + (high - low) * self._rng.random()
+        return low + (high - low) * self.rng.random()
+
+    def reset_election_timer(self) -> None:
+        self.election_deadline = self.clock.monotonic() + self.election_timeout()
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         """Replaced: the base uses the global random generator, which a simulation cannot replay."""
-        return self._election_timeout()
+        return self.election_timeout()
 
-    def _set_term(self, term: int, vote: str | None) -> None:
+    def set_term(self, term: int, vote: str | None) -> None:
         self._SyncObj__setCurrentTerm(term, vote)  # pyright: ignore[reportAttributeAccessIssue]
 
     def _set_role(self, role: int) -> None:
         self._SyncObj__setState(role)  # pyright: ignore[reportAttributeAccessIssue]
 
-    def _broken(self, text: str) -> InvariantBroken:
+    def _begin_own_term(self) -> None:
+        """Take the leader's role, and append the no-op entry of the new term."""
+        self._SyncObj__onBecomeLeader()  # pyright: ignore[reportAttributeAccessIssue]
+
+    def _SyncObj__sendAppendEntries(self) -> None:
+        """Replaced: the base sends during its transitions, but here only the driver sends."""
+
+    def broken(self, text: str) -> InvariantBroken:
         return InvariantBroken(
             f"{text} (host {self.host_id}, term {self.term}, "
             f"log {self.journal.base_index}..{self.journal.last_index}, "
             f"commit {self.commit_index}, applied {self.applied_index})"
         )
 
-    def _adopt(self, index: int, configuration: Configuration) -> None:
+    def _set_configuration(self, index: int, configuration: Configuration) -> None:
         """Make `configuration`, from log position `index`, the active one."""
         self.configuration_index, self.configuration = index, configuration
-        self._learners = {member.id for member in configuration.members if member.role == "learner"}
+        self.learners = {member.id for member in configuration.members if member.role == "learner"}
         others = set(configuration.voters) - {self.host_id}
         self.__dict__["_SyncObj__otherNodes"] = {Node(peer) for peer in others}
         self.__dict__["_SyncObj__readonlyNodes"] = {
@@ -194,7 +194,7 @@ class EngineBase(SyncObj):
 
     # --- commands that wait to be appended --------------------------------------------------------
 
-    def enqueue(self, batch: bytes, on_refused: Callable[[Refusal], None]) -> None:
+    def _enqueue(self, batch: bytes, on_refused: Callable[[Refusal], None]) -> None:
         """Add a command batch to the base's bounded queue, or refuse it."""
 
         def refused(_: object, reason: int) -> None:
@@ -202,14 +202,14 @@ class EngineBase(SyncObj):
 
         self._applyCommand(batch, refused)
 
-    def take_batches(self, bytes_max: int) -> list[bytes]:
+    def _take_batches(self, bytes_max: int) -> list[bytes]:
         """Dequeue about `bytes_max` bytes of batches, oldest first. One batch always fits."""
-        taken: list[bytes] = []
+        batches: list[bytes] = []
         size = 0
         while size < bytes_max and self._waiting:
-            taken.append(self._waiting.popleft()[0])
-            size += len(taken[-1])
-        return taken
+            batches.append(self._waiting.popleft()[0])
+            size += len(batches[-1])
+        return batches
 
     def _refuse_waiting(self, reason: int = FAIL_REASON.NOT_LEADER) -> None:
         while self._waiting:

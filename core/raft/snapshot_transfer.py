@@ -44,19 +44,21 @@ class SnapshotSender:
 
     def pump(self, now: float) -> None:
         """Start transfers for followers that need one, and send the chunks that fit the window."""
-        if self._engine.role != 2:
+        if not self._engine.is_leader:
             return
-        wanting = self._engine.wants_snapshot()
+        wanting = self._engine.leadership.wants_snapshot()
         if wanting:
             self._start(wanting, now)
-        for peer, progress in self._engine.progress.items():
+        for peer, progress in self._engine.leadership.progress.items():
             if progress.mode is Mode.SNAPSHOT and progress.connected:
                 self._pump_to(peer, progress, now)
 
     def held_index(self) -> int | None:
         """Return the index of the oldest snapshot being sent. Later entries must be kept for it."""
         indices = [
-            p.transfer.index for p in self._engine.progress.values() if p.transfer is not None
+            p.transfer.index
+            for p in self._engine.leadership.progress.values()
+            if p.transfer is not None
         ]
         return min(indices, default=None)
 
@@ -68,7 +70,7 @@ class SnapshotSender:
         """
         engine = self._engine
         excess_bytes = engine.journal.bytes_since_base - engine.settings.trailing_bytes_max
-        for progress in engine.progress.values():
+        for progress in engine.leadership.progress.values():
             if (transfer := progress.transfer) is None:
                 continue
             is_absent = not progress.connected and now - progress.heard_at >= ABSENCE_MAX_S
@@ -79,7 +81,7 @@ class SnapshotSender:
 
     def _start(self, peers: list[str], now: float) -> None:
         snapshot = self._state.latest()
-        floor = self._engine.snapshot_floor
+        floor = self._engine.leadership.snapshot_floor
         if snapshot is None or snapshot.index < floor or snapshot.id == self._outdated_id:
             self._export(now)
             return
@@ -87,7 +89,7 @@ class SnapshotSender:
             if now - self._failed_at.get(peer, -1e9) < FAILED_TRANSFER_PAUSE_S:
                 continue
             transfer = Transfer(snapshot.id, snapshot.index, snapshot.size, last_progress=now)
-            self._engine.progress[peer].become_snapshot(transfer)
+            self._engine.leadership.progress[peer].become_snapshot(transfer)
             self.sent_count += 1
 
     def _export(self, now: float) -> None:
@@ -137,7 +139,7 @@ class SnapshotSender:
         """Handle a follower's reply: the next offset that it needs, "installed" or "failed"."""
         if message["term"] != self._engine.term:
             return
-        progress = self._engine.follower(peer, message.get("folder", ""))
+        progress = self._engine.leadership.progress_of(peer, message.get("folder", ""))
         if progress is None or progress.transfer is None or progress.transfer.id != message["id"]:
             return
         progress.heard_at = now
@@ -180,7 +182,7 @@ class SnapshotReceiver:
 
     def on_chunk(self, peer: str, message: Message) -> None:
         snapshot = self._described(message)
-        if not self._engine.accept_leader(peer, message["term"]):
+        if not self._engine.follower.accept_leader(peer, message["term"]):
             return
         self._from = peer
         self.chunks += 1

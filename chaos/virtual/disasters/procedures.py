@@ -189,7 +189,7 @@ class Procedures:
         if leader is None or leader.host is None or leader.id in self.outdated:
             return None
         engine = leader.host.driver.engine
-        if engine.commit_index < max(engine.configuration_index, engine.term_start):
+        if engine.commit_index < max(engine.configuration_index, engine.leadership.term_start):
             return None
         return {member.id: member.role for member in engine.configuration.members}
 

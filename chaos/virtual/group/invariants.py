@@ -200,10 +200,10 @@ class Watch:
         A follower whose disk was replaced is exempt until the leader has heard from it.
         """
         for peer in list(self.surprises):
-            known, host = leader.engine.progress.get(peer), followers.get(peer)
+            known, host = leader.engine.leadership.progress.get(peer), followers.get(peer)
             if known is None or (host is not None and known.match <= host.journal.last_index):
                 self.surprises.discard(peer)
-        for peer, progress in leader.engine.progress.items():
+        for peer, progress in leader.engine.leadership.progress.items():
             follower = followers.get(peer)
             if follower is None or progress.match == 0 or peer in self.surprises:
                 continue
