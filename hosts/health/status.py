@@ -52,7 +52,7 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
 def _member(runtime: Runtime, member: Member) -> dict[str, Any]:
     own, raft = member.id == runtime.host_id, runtime.raft
     rtt_s = None if own else runtime.mesh.rtt(member.id)
-    progress: Any = raft.engine.progress.get(member.id) if runtime.group.leads else None
+    progress: Any = raft.engine.leadership.progress.get(member.id) if runtime.group.leads else None
     return {
         "id": member.id,
         "address": member.address,

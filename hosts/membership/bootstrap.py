@@ -203,7 +203,7 @@ class Bootstrap:
         if self._driver is None or self._driver.engine.leader is not None:
             return None
         journal = self._journal
-        copies = set(self._driver.engine.peers_in_doubt)
+        copies = set(self._driver.engine.elections.peers_in_doubt)
         if journal.doubt:
             copies.add(self._host_id)
         return waits_for_copies(

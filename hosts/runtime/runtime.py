@@ -513,7 +513,7 @@ class Runtime(Hooks):
         """Count a working leader as a majority, while this host has no links to one."""
         leader, is_working = self.group.leader, False
         if self.driver is not None and leader is not None and self.mesh.is_up(leader):
-            heard_at, limit_s = self.driver.engine.heard_at, self.settings.election_max_s
+            heard_at, limit_s = self.driver.engine.elections.heard_at, self.settings.election_max_s
             # A leader that was cut off together with this host has stepped down by then.
             proven_at = self._majority_lost_at + limit_s + 2 * self.settings.heartbeat_s
             is_working = heard_at > max(proven_at, self.clock.monotonic() - limit_s)

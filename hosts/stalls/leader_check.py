@@ -106,7 +106,7 @@ class LeaderCheck:
             if engine.is_leader:
                 await self._transfer_if_link_is_broken()
             else:
-                is_silent = self._now() - engine.heard_at > SLOW_ROUND_TRIP_S
+                is_silent = self._now() - engine.elections.heard_at > SLOW_ROUND_TRIP_S
                 is_waiting = bool(waiting & self._waiting_for_leader())
                 is_delayed = is_silent or is_waiting or self._group.late_renewals > late_renewals
                 if is_delayed or self._group.stalled:  # a stalled host has no renewals to wait for
@@ -124,7 +124,7 @@ class LeaderCheck:
 
     def _is_excused(self) -> bool:
         """Return whether the leader's loop is blocked, or an election would wait for this disk."""
-        is_blocked = self._now() - self._engine.stall_noticed_at < EXCUSED_S
+        is_blocked = self._now() - self._engine.elections.stall_noticed_at < EXCUSED_S
         return is_blocked or self._raft.lag.sync_s > SLOW_ROUND_TRIP_S
 
     # --- deciding ---------------------------------------------------------------------------------
@@ -162,13 +162,13 @@ class LeaderCheck:
     async def _transfer_if_link_is_broken(self) -> None:
         """Transfer the leadership to a voter that reaches more voters than this leader does."""
         engine, began = self._engine, self._now()
-        silent = engine.silent_voters()
+        silent = engine.leadership.silent_voters()
         for voter in silent:  # one that loses touch with each leader in turn is at fault itself
             if began - self._reached_at.get(voter, -math.inf) < SUCCESSION_S:
                 self._faulty_until[voter] = began + OVERLOADED_S
         silent -= {voter for voter, until in self._faulty_until.items() if began < until}
-        while silent := silent & engine.silent_voters():
-            heard = set(self._voters_except(self._engine.host_id)) - engine.silent_voters()
+        while silent := silent & engine.leadership.silent_voters():
+            heard = set(self._voters_except(engine.host_id)) - engine.leadership.silent_voters()
             # A voter that is still writing the new term is silent, but answers a ping.
             silent -= (await round_trips(self._group, sorted(silent), PING_TIMEOUT_S)).keys()
             reports = await self._survey(sorted(heard), sorted(silent))
@@ -181,7 +181,7 @@ class LeaderCheck:
             # Only a voter that others reach in every survey counts, and a flapping one does not.
             silent = successors.get(successor, set[str]())
             if silent and self._now() - began >= BROKEN_LINK_S:
-                engine.transfer(successor, lambda error: None)  # a failure is found again
+                engine.transfer.start(successor, lambda error: None)  # a failure is found again
                 self._raft.wake()
                 return
             await asyncio.sleep(CHECK_INTERVAL_S if silent else BROKEN_LINK_S)
@@ -226,4 +226,4 @@ class LeaderCheck:
             is_slow = False
         if is_slow:
             self._found_slow_at[leader] = self._now()
-        return [trips, is_slow, engine.journal.last_index, engine.defers]
+        return [trips, is_slow, engine.journal.last_index, engine.elections.defers]

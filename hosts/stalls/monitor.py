@@ -112,7 +112,7 @@ class StallMonitor:
             return False
         host = self._host
         if term and host.driver is not None:
-            host.driver.engine.on_standing(peer, term)
+            host.driver.engine.elections.on_leader_stalled(peer, term)
         if lease:
             host.keeper.on_keepalive(peer, [[lease]], lambda _: None)
         return True
