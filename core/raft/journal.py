@@ -187,12 +187,6 @@ class Journal(PySyncObjJournal):
             "the log is replaced only by reset_to(), with the snapshot that covers it"
         )
 
-    def deleteEntriesFrom(self, entryFrom: int) -> None:
-        self.truncate_from(self.base_index + entryFrom)
-
-    def deleteEntriesTo(self, entryTo: int) -> None:
-        self.compact_to(self.base_index + entryTo)
-
     def __len__(self) -> int:
         return self.last_index - self.base_index + 1
 
@@ -228,9 +222,6 @@ class Journal(PySyncObjJournal):
 
     def getVotedForNodeId(self) -> str | None:
         return self._vote
-
-    def onOneSecondTimer(self) -> None: ...
-    def _destroy(self) -> None: ...
 
     # --- changes by index ------------------------------------------------------------------------
 

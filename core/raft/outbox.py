@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Literal
 
-from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from quorate.core.raft.journal import Journal
@@ -29,25 +27,6 @@ class Outbox(Transport):
         self._journal = journal
         self.queue: deque[tuple[int, str, Message]] = deque(maxlen=HELD_MESSAGES_MAX)
         """(stamp, peer, message), the oldest first."""
-
-    @property
-    def ready(self) -> Literal[True]:
-        return True
-
-    def tryGetReady(self) -> None: ...
-
-    def waitReady(self) -> None: ...
-
-    def addNode(self, node: Node) -> None: ...
-
-    def dropNode(self, node: Node) -> None: ...
-
-    def destroy(self) -> None:
-        self.queue.clear()
-
-    def send(self, node: Node, message: Message) -> bool:
-        self.post(str(node.id), message)  # pyright: ignore[reportUnknownArgumentType, reportUnknownMemberType]
-        return True
 
     def post(self, peer: str, message: Message) -> None:
         """Queue `message` for `peer`."""

@@ -120,11 +120,6 @@ class Progress:
         self.next = max(self.next, self.match + 1)
         return is_new
 
-    def on_verified(self) -> None:
-        """Stop probing, because the follower has the entry before `next`."""
-        if self.mode is Mode.PROBE:
-            self.become_replicate()
-
     def on_rejected(self, rejected: int, hint: int) -> bool:
         """Handle a rejection of entry `rejected`, where the logs may match at `hint`.
 
