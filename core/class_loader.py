@@ -24,10 +24,12 @@ def load_class(path: str, base: type[T], base_name: str) -> type[T]:
         for part in name.split("."):
             found = getattr(found, part)
     except (Exception, SystemExit) as error:
-        said = f"{type(error).__name__}: {error}"
+        reason = f"{type(error).__name__}: {error}"
         if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
-            said += " (install the module, or add its directory to PYTHONPATH, as in PYTHONPATH=.)"
-        raise UnknownClass(f"the class {path!r} cannot be loaded: {said}") from error
+            reason += (
+                " (install the module, or add its directory to PYTHONPATH, as in PYTHONPATH=.)"
+            )
+        raise UnknownClass(f"the class {path!r} cannot be loaded: {reason}") from error
     if not (inspect.isclass(found) and issubclass(found, base)):
         raise UnknownClass(f"{path!r} is not a class that inherits from {base_name}")
     return found

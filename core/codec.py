@@ -90,7 +90,7 @@ def list_of(encoded: Collection[bytes]) -> bytes:
 
 def joined_lists(encoded: Collection[bytes], count: int) -> bytes:
     """Concatenate lists encoded by `dumps`, which have `count` items in total."""
-    items = [one[1 if one[0] < 0x98 else 1 + (1 << one[0] - 0x98) :] for one in encoded]
+    items = [array[1 if array[0] < 0x98 else 1 + (1 << array[0] - 0x98) :] for array in encoded]
     return _list(count, items)
 
 
@@ -214,10 +214,10 @@ def _is_one_scalar(data: bytes | bytearray | memoryview) -> bool:
     size = len(data)
     if not size or data[0] >= 0x80:
         return False
-    told = data[0] & 31
+    info = data[0] & 31
     if data[0] < 0x40:
-        return size == (1 if told < 24 else 1 + (1 << told - 24)) and told < 28
-    return size == 1 + told if told < 24 else told == 24 and size > 1 and size == 2 + data[1]
+        return size == (1 if info < 24 else 1 + (1 << info - 24)) and info < 28
+    return size == 1 + info if info < 24 else info == 24 and size > 1 and size == 2 + data[1]
 
 
 def decode_value(data: bytes | bytearray | memoryview) -> Any:
@@ -334,10 +334,10 @@ def _read_decimal(value: Any, immutable: bool) -> Decimal:
 
 
 def _read_datetime(value: Any, immutable: bool) -> datetime:
-    found = datetime.fromisoformat(value.replace("Z:", "+00:00:"))
-    if found.tzinfo is None:
+    moment = datetime.fromisoformat(value.replace("Z:", "+00:00:"))
+    if moment.tzinfo is None:
         raise ValueError("a datetime without a time zone")
-    return found
+    return moment
 
 
 def _read_unreadable(value: Any, immutable: bool) -> Unreadable:

@@ -170,12 +170,12 @@ class LogThrottle(Generic[T]):
 
     def __init__(
         self,
-        say: Callable[[T], None],
+        log: Callable[[T], None],
         rest: Callable[[int, T], T],
         call_later: Callable[[float, Callable[[], None]], Any],
         lines_max: int = LINES_MAX,
     ) -> None:
-        self._say, self._rest, self._call_later = say, rest, call_later
+        self._log, self._rest, self._call_later = log, rest, call_later
         self._lines_max = lines_max
         self._lines = 0
         self._left_out: T | None = None
@@ -186,7 +186,7 @@ class LogThrottle(Generic[T]):
             self._end = self._call_later(WINDOW_S, self.flush)
         self._lines += 1
         if self._lines <= self._lines_max:
-            self._say(line)
+            self._log(line)
         else:
             self._left_out = line
 
@@ -195,5 +195,5 @@ class LogThrottle(Generic[T]):
         if self._end is not None:
             self._end.cancel()
         if self._left_out is not None:
-            self._say(self._rest(self._lines - self._lines_max, self._left_out))
+            self._log(self._rest(self._lines - self._lines_max, self._left_out))
         self._end, self._lines, self._left_out = None, 0, None

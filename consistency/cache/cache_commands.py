@@ -45,7 +45,7 @@ class Applied(NamedTuple):
     held: bool
 
 
-class Flights:
+class CacheCommands:
     """The commands of one cache. All of them can raise `Unavailable`."""
 
     def __init__(self, group: Group, leases: Leases, namespace: str, lease_s: float) -> None:
@@ -82,7 +82,7 @@ class Flights:
         flight: Flight,
         lease: Lease,
         *,
-        look: CacheLookup,
+        lookup: CacheLookup,
         depends_on: Sequence[DependencyVersion],
     ) -> Applied | None:
         """Record the start of a computation, unless the key or a dependency has changed.
@@ -90,8 +90,8 @@ class Flights:
         Returns None if the lease has expired.
         """
         compares = [
-            self._revision(ENTRY_MARK + key, look.entry_revision),
-            self._revision(FLIGHT_MARK + key, look.flight_revision),
+            self._revision(ENTRY_MARK + key, lookup.entry_revision),
+            self._revision(FLIGHT_MARK + key, lookup.flight_revision),
             *_unmoved(depends_on),
         ]
         encoded = encode_flight(flight)

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from inspect import isawaitable
 from typing import Any, NamedTuple
 
-from quorate.consistency.cache.cache_commands import Applied, Flights
+from quorate.consistency.cache.cache_commands import Applied, CacheCommands
 from quorate.consistency.cache.cache_lookup import CacheLookup, CacheReader
 from quorate.consistency.cache.dependencies import StoreKeyDependencies
 from quorate.consistency.cache.options import CacheOptions, DependencyKey
@@ -44,19 +44,19 @@ class CacheComputations:
         self,
         group: Group,
         options: CacheOptions,
-        flights: Flights,
-        looking: CacheReader,
+        flights: CacheCommands,
+        reader: CacheReader,
         stores: StoreKeyDependencies,
     ) -> None:
         self._group = group
         self.options = options
         self._flights = flights
-        self._checking = looking
+        self._reader = reader
         self._stores = stores
         self.counts = dict.fromkeys(("computed", "failed", "taken_over", "not_kept"), 0)
 
     async def compute(
-        self, key: str, fn: Compute, plan: Plan, look: CacheLookup, begun: Callable[[], object]
+        self, key: str, fn: Compute, plan: Plan, lookup: CacheLookup, begun: Callable[[], object]
     ) -> tuple[bool, Any]:
         """Compute the value and return (True, value). Exceptions from `fn` propagate.
 
@@ -65,21 +65,21 @@ class CacheComputations:
         """
         lease = await self._flights.lease()
         versions = await self._stores.snapshot(plan.depends_on)
-        seen = self._checking.seen_now(self._group.machine, plan.depends_on, versions)
+        seen = self._reader.seen_now(self._group.machine, plan.depends_on, versions)
         flight = self._flights.new_flight()
         self._flights.live.add(flight.id)
         gone = False
         try:
             try:
                 started = await self._flights.take_off(
-                    key, flight, lease, look=look, depends_on=seen
+                    key, flight, lease, lookup=lookup, depends_on=seen
                 )
             finally:
                 begun()
             if started is None or not started.held:
                 gone = True  # there is no record to release
                 return False, None
-            self.counts["taken_over"] += look.flight is not None
+            self.counts["taken_over"] += lookup.flight is not None
             try:
                 value = await self._run(fn, lease)
                 entry = self._entry(self._encoded(value), plan.ttl_s, plan.stale_s, seen)
@@ -140,7 +140,7 @@ class CacheComputations:
         failed: bool = False,
     ) -> Entry:
         life_s = ttl_s * (1 - self.options.jitter_ratio * self._group.rng.random())
-        at_ms, ttl_ms = self._checking.now_ms(), max(1, int(life_s * 1000))
+        at_ms, ttl_ms = self._reader.now_ms(), max(1, int(life_s * 1000))
         host = self._group.host_id
         return Entry(encoded, failed, at_ms, ttl_ms, int(stale_s * 1000), host, tuple(seen))
 

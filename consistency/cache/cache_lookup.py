@@ -53,7 +53,7 @@ class CacheReader:
         self._opened_at = opened_at
         self.outdated = 0
 
-    def look(self, machine: Machine, key: str) -> CacheLookup:
+    def lookup(self, machine: Machine, key: str) -> CacheLookup:
         entry_row = machine.kv_get(ENTRY_MARK + key, self._ns)
         flight_row = machine.kv_get(FLIGHT_MARK + key, self._ns)
         entry = None if entry_row is None else records.decode_bytes(entry_row.value)
@@ -65,14 +65,14 @@ class CacheReader:
             0 if flight_row is None else flight_row.mod_revision,
         )
 
-    def verdict(self, machine: Machine, key: str, look: CacheLookup) -> Verdict:
-        entry = look.entry
+    def verdict(self, machine: Machine, key: str, lookup: CacheLookup) -> Verdict:
+        entry = lookup.entry
         if entry is None:
             return "none"
         if not all(self.is_unmoved(machine, seen) for seen in entry.depends_on):
             self.outdated += 1
             return "none"
-        age_s = self.age_s(key, entry, look.entry_revision)
+        age_s = self.age_s(key, entry, lookup.entry_revision)
         if age_s < entry.ttl_ms / 1000:
             return "fresh"
         return "stale" if age_s < (entry.ttl_ms + entry.stale_ms) / 1000 else "none"

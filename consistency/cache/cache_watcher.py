@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from quorate.consistency.cache import records
-from quorate.consistency.cache.cache_commands import Flights
+from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.records import (
     ENTRY_MARK,
@@ -40,7 +40,7 @@ Waiting = dict[asyncio.Future[ComputedEntry | None], int]
 """The callers that wait for a key, each with the revision of its computation."""
 
 
-class Follower:
+class CacheWatcher:
     """Watches the records of one cache, and releases this host's orphaned flights."""
 
     def __init__(
@@ -49,7 +49,7 @@ class Follower:
         namespace: str,
         *,
         index: Index,
-        flights: Flights,
+        flights: CacheCommands,
         now_ms: Callable[[], int],
     ) -> None:
         self._group = group

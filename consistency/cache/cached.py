@@ -17,11 +17,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, Unpack, cast
 
-from quorate.consistency.cache import options as told
-from quorate.consistency.cache.cache_commands import Applied, Flights
+from quorate.consistency.cache import options as cache_options
+from quorate.consistency.cache.cache_commands import Applied, CacheCommands
 from quorate.consistency.cache.cache_compute import CacheComputations, Compute, Plan
 from quorate.consistency.cache.cache_lookup import CacheLookup, CacheReader
-from quorate.consistency.cache.cache_watcher import Follower
+from quorate.consistency.cache.cache_watcher import CacheWatcher
 from quorate.consistency.cache.dependencies import AskOwners, StoreKeyDependencies
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.options import CacheOptions, Level
@@ -69,7 +69,7 @@ class Cache:
         options: CacheOptions,
         ask_owners: AskOwners | None = None,
     ) -> None:
-        self.name = told.check_name(name)
+        self.name = cache_options.check_name(name)
         self.options = options
         self._group = group
         self._ns = f"c:{name}"
@@ -78,20 +78,20 @@ class Cache:
             bytes_max=options.bytes_max,
             grace_s=options.sweep_grace_s * (1 + group.rng.random()),
         )
-        self._flights = Flights(group, leases, self._ns, options.lease_s)
-        self._follower = Follower(
+        self._flights = CacheCommands(group, leases, self._ns, options.lease_s)
+        self._watcher = CacheWatcher(
             group, self._ns, index=self._index, flights=self._flights, now_ms=self._now_ms
         )
-        self._checking = CacheReader(
+        self._reader = CacheReader(
             self._ns,
             self._index,
             group.clock,
             self._now_ms,
-            lambda: self._follower.opened_at_revision,
+            lambda: self._watcher.opened_at_revision,
         )
         self._stores = StoreKeyDependencies(ask_owners)
-        self._computing = CacheComputations(
-            group, options, self._flights, self._checking, self._stores
+        self._computations = CacheComputations(
+            group, options, self._flights, self._reader, self._stores
         )
         self._refreshing: dict[str, asyncio.Task[None]] = {}
         self._beginning: dict[str, asyncio.Future[None]] = {}
@@ -101,7 +101,7 @@ class Cache:
 
     def reconfigure(self, options: CacheOptions) -> None:
         """Apply new options. Existing entries keep their TTL."""
-        self.options = self._computing.options = options
+        self.options = self._computations.options = options
         self._index.limit(entries_max=options.entries_max, bytes_max=options.bytes_max)
         self._flights.lease_s = options.lease_s
 
@@ -147,17 +147,19 @@ class Cache:
             Unavailable: The Raft group could not be reached.
         """
         plan = Plan(
-            told.positive(self.options.ttl_s if ttl is None else ttl, "ttl"),
+            cache_options.positive(self.options.ttl_s if ttl is None else ttl, "ttl"),
             self.options.stale_s if stale is None else stale,
             self.options.error_ttl_s if error_ttl is None else error_ttl,
-            told.dependencies(depends_on),
+            cache_options.dependencies(depends_on),
         )
         self._stores.remember(plan.depends_on)
         seconds = self._group.seconds(timeout)
         reader = results.answer_reader(fn)
         if reader is not None:
             fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
-        work = self._get(told.check_key(key), fn, plan, level or self.options.level, seconds)
+        work = self._get(
+            cache_options.check_key(key), fn, plan, level or self.options.level, seconds
+        )
         deadline = asyncio.timeout(seconds)
         try:
             async with deadline:
@@ -195,11 +197,11 @@ class Cache:
         Raises:
             Unavailable: A linearizable read could not reach a majority.
         """
-        self._follower.start()
+        self._watcher.start()
         machine = await self._group.read_point(level or self.options.level, timeout)
-        look = self._checking.look(machine, told.check_key(key))
-        entry = look.entry
-        if entry is None or entry.failed or self._checking.verdict(machine, key, look) != "fresh":
+        lookup = self._reader.lookup(machine, cache_options.check_key(key))
+        entry = lookup.entry
+        if entry is None or entry.failed or self._reader.verdict(machine, key, lookup) != "fresh":
             return default
         if await self._is_outdated(entry):
             return default
@@ -225,7 +227,7 @@ class Cache:
         Raises:
             Unavailable: The write was not acknowledged, for example because there is no majority.
         """
-        told.check_key(key)
+        cache_options.check_key(key)
         done = await self._group.once.again(
             lambda left_s: self._flights.invalidate(key, left_s), **change
         )
@@ -255,38 +257,42 @@ class Cache:
     # --- look-ups ---------------------------------------------------------------------------------
 
     async def _get(self, key: str, fn: Compute, plan: Plan, level: str, seconds: float) -> Any:
-        self._follower.start()
+        self._watcher.start()
         machine = await self._group.read_point(level, seconds)
         missed = False
         outdated_revision = 0
         while True:
-            look = self._checking.look(machine, key)
-            verdict = self._checking.verdict(machine, key, look)
-            if look.entry_revision == outdated_revision:
+            lookup = self._reader.lookup(machine, key)
+            verdict = self._reader.verdict(machine, key, lookup)
+            if lookup.entry_revision == outdated_revision:
                 verdict = "none"
-            if look.entry is not None and verdict != "none" and await self._is_outdated(look.entry):
-                outdated_revision = look.entry_revision
+            if (
+                lookup.entry is not None
+                and verdict != "none"
+                and await self._is_outdated(lookup.entry)
+            ):
+                outdated_revision = lookup.entry_revision
                 machine = await self._group.read_point("local", seconds)
                 continue  # the records may have changed during the check
-            if look.entry is not None and verdict != "none":
+            if lookup.entry is not None and verdict != "none":
                 self._counts["hits"] += not missed
                 if verdict == "stale":
                     self._counts["stale_served"] += 1
-                    self._refresh(key, fn, plan, look)
+                    self._refresh(key, fn, plan, lookup)
                 with suppress(codec.Malformed):  # written by another version: recompute it
-                    return self._serve(key, look.entry)
+                    return self._serve(key, lookup.entry)
             self._counts["misses"] += not missed
             missed = True
-            if look.flight is not None and not self._is_orphan(look.flight):
+            if lookup.flight is not None and not self._is_orphan(lookup.flight):
                 self._counts["waited"] += 1
-                landed = await self._follower.landing(key, look.flight_revision)
+                landed = await self._watcher.landing(key, lookup.flight_revision)
                 if landed is not None and not await self._is_outdated(landed.entry):
                     with suppress(codec.Malformed):
                         return self._serve(key, landed.entry)
             elif key in self._beginning:  # only one local caller asks the group
                 await shield(self._beginning[key])
             else:
-                done, value = await self._compute(key, fn, plan, look)
+                done, value = await self._compute(key, fn, plan, lookup)
                 if done:
                     return value
             machine = await self._group.read_point("local", seconds)
@@ -294,11 +300,11 @@ class Cache:
     async def _is_outdated(self, entry: Entry) -> bool:
         """Return whether a store key that the entry depends on has had an eventual update."""
         outdated = bool(entry.depends_on) and await self._stores.changed(entry.depends_on)
-        self._checking.outdated += outdated
+        self._reader.outdated += outdated
         return outdated
 
     async def _compute(
-        self, key: str, fn: Compute, plan: Plan, look: CacheLookup
+        self, key: str, fn: Compute, plan: Plan, lookup: CacheLookup
     ) -> tuple[bool, Any]:
         begun = self._beginning[key] = self._group.own_loop.create_future()
 
@@ -308,7 +314,7 @@ class Cache:
                 del self._beginning[key]
 
         try:
-            return await self._computing.compute(key, fn, plan, look, on_begun)
+            return await self._computations.compute(key, fn, plan, lookup, on_begun)
         finally:
             on_begun()
 
@@ -325,16 +331,16 @@ class Cache:
         """
         return flight.host == self._group.host_id and flight.id not in self._flights.live
 
-    def _refresh(self, key: str, fn: Compute, plan: Plan, look: CacheLookup) -> None:
+    def _refresh(self, key: str, fn: Compute, plan: Plan, lookup: CacheLookup) -> None:
         """Refresh an expired value in the background, unless a computation is already running."""
         if key in self._refreshing or (
-            look.flight is not None and not self._is_orphan(look.flight)
+            lookup.flight is not None and not self._is_orphan(lookup.flight)
         ):
             return
 
         async def refresh() -> None:
             try:
-                done, _ = await self._computing.compute(key, fn, plan, look, lambda: None)
+                done, _ = await self._computations.compute(key, fn, plan, lookup, lambda: None)
                 self._counts["refreshed"] += done
             except Exception:  # already counted; after the stale period, callers recompute
                 return
@@ -363,7 +369,7 @@ class Cache:
                 running computations immediately.
         """
         await end_tasks(list(self._refreshing.values()), ENDING_S)
-        await self._follower.close()
+        await self._watcher.close()
         await self._flights.close(give_up=give_up)
 
     def statistics(self) -> dict[str, object]:
@@ -376,8 +382,8 @@ class Cache:
             "entries": len(self._index),
             "bytes": self._index.size_bytes,
             "computing": len(self._flights.live),
-            "outdated_total": self._checking.outdated,
+            "outdated_total": self._reader.outdated,
             **{f"{name}_total": n for name, n in self._counts.items()},
-            **{f"{name}_total": n for name, n in self._computing.counts.items()},
-            **{f"{name}_total": n for name, n in self._follower.counts.items()},
+            **{f"{name}_total": n for name, n in self._computations.counts.items()},
+            **{f"{name}_total": n for name, n in self._watcher.counts.items()},
         }

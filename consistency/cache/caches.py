@@ -23,7 +23,7 @@ class Caches:
         self._group = group
         self._leases = leases
         self._open: dict[str, Cache] = {}
-        self._told: set[str] = set()
+        self._configured: set[str] = set()
         """The caches that were given options."""
         self._stopped = False
 
@@ -44,15 +44,15 @@ class Caches:
         made = Cache(self._group, self._leases, name, make_options(options), self._ask_owners)
         self._open[name] = made
         if options:
-            self._told.add(name)
+            self._configured.add(name)
         return made
 
     def _agree(self, cache: Cache, options: CacheOptions) -> None:
         """Reject different options, unless the cache was first opened without any."""
-        if cache.name in self._told and options != cache.options:
+        if cache.name in self._configured and options != cache.options:
             raise ConfigError(f"cache {cache.name!r} is open with other options: {cache.options}")
-        if cache.name not in self._told:
-            self._told.add(cache.name)
+        if cache.name not in self._configured:
+            self._configured.add(cache.name)
             cache.reconfigure(options)
 
     async def stop(self, *, give_up: bool = True) -> None:

@@ -23,7 +23,7 @@ TIMED = frozenset({"rt"})
 def check(graph: Graph, operations: Sequence[Operation], *, real: int) -> list[Anomaly]:
     """Return the most severe cycle of each component. Nodes from `real` up are not operations."""
     found: list[Anomaly] = []
-    told: set[int] = set()
+    reported: set[int] = set()
     for kinds, single, name in (
         (WRITES, False, "G0"),
         (SEEN, False, "G1c"),
@@ -36,11 +36,11 @@ def check(graph: Graph, operations: Sequence[Operation], *, real: int) -> list[A
     ):
         wanted = kinds | {"rw"} if single else kinds
         for component in graph.components(frozenset(wanted)):
-            if told & set(component):
+            if reported & set(component):
                 continue
             cycle = _cycle(graph, set(component), kinds, single=single)
             if cycle is not None:
-                told |= set(component)
+                reported |= set(component)
                 found.append(_anomaly(name, cycle, operations, real))
     return found
 
@@ -73,10 +73,10 @@ def _anomaly(name: str, cycle: list[Edge], operations: Sequence[Operation], real
         source = labels.get(edge.source, "(the unseen)")
         target = labels.get(edge.target, "(the unseen)")
         parts.append(f"{source} -{edge.kind}-> {target}" + (f" ({edge.why})" if edge.why else ""))
-    told = "; ".join(
+    reported = "; ".join(
         f"{labels[n]} = {describe(operations[n])} ({operations[n].where})" for n in nodes
     )
-    return Anomaly(name, f"{', '.join(parts)}. {told}", tuple(operations[n] for n in nodes))
+    return Anomaly(name, f"{', '.join(parts)}. {reported}", tuple(operations[n] for n in nodes))
 
 
 def real_time(graph: Graph, operations: Sequence[Operation]) -> None:

@@ -155,8 +155,8 @@ class KeyValue:
         """Offer reads for removal, then unobserved writes if the history is `_plain`."""
         compiled = self.compile(operations)
         used = {op.id for op in compiled.operations}
-        looked = [op for op, r in zip(compiled.operations, compiled.reads, strict=True) if r]
-        first = [[op] for op in operations if op.id not in used] + [[op] for op in looked]
+        reads = [op for op, r in zip(compiled.operations, compiled.reads, strict=True) if r]
+        first = [[op] for op in operations if op.id not in used] + [[op] for op in reads]
         codes = cast("list[KvCode]", compiled.codes)
         if not _plain(codes):
             return [first]
@@ -164,7 +164,7 @@ class KeyValue:
         blind = [
             [op]
             for op, code in zip(compiled.operations, codes, strict=True)
-            if not code[0] and _blind(code, seen) and op.id not in {o.id for o in looked}
+            if not code[0] and _blind(code, seen) and op.id not in {o.id for o in reads}
         ]
         return [first, blind]
 

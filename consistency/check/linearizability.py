@@ -27,7 +27,7 @@ SHRINK_STEPS_MAX = 200_000
 
 
 @dataclass(slots=True)
-class _Judgement:
+class _CheckResult:
     """The accumulated result of a check."""
 
     steps_left: int
@@ -40,7 +40,7 @@ class _Judgement:
 
 def check(model: Model, history: History, steps_max: int = STEPS_MAX) -> Verdict:
     """Check `history` under `model`. Raises `MalformedHistory` for unknown operations."""
-    so_far = _Judgement(steps_max)
+    so_far = _CheckResult(steps_max)
     for name, operations in model.partition(history.operations):
         so_far.evaluated += len(operations)
         _check_part(model, name, operations, so_far)
@@ -56,7 +56,7 @@ def check(model: Model, history: History, steps_max: int = STEPS_MAX) -> Verdict
     )
 
 
-def _check_part(model: Model, name: str, operations: list[Operation], so_far: _Judgement) -> None:
+def _check_part(model: Model, name: str, operations: list[Operation], so_far: _CheckResult) -> None:
     compiled = model.compile(operations)
     witnessed = witness.check(compiled, so_far.steps_left)
     so_far.steps_left -= witnessed.steps

@@ -48,19 +48,21 @@ TRIES_MAX = 200
 Checker = Callable[[History, Options], Verdict]
 
 CHECKERS: dict[str, Checker] = {
-    "register": lambda history, told: linearizability.check(Register(), history, told.steps_max),
+    "register": lambda history, settings: linearizability.check(
+        Register(), history, settings.steps_max
+    ),
     "append": lambda history, _: append.check(history),
-    "kv": lambda history, told: linearizability.check(KeyValue(), history, told.steps_max),
+    "kv": lambda history, settings: linearizability.check(KeyValue(), history, settings.steps_max),
     "session": lambda history, _: session.check(history),
-    "staleness": lambda history, told: staleness.check(
+    "staleness": lambda history, settings: staleness.check(
         history,
-        bound_ms=told.bound_ms,
-        bound_versions=told.bound_versions,
-        clock_error_ms=told.clock_error_ms,
+        bound_ms=settings.bound_ms,
+        bound_versions=settings.bound_versions,
+        clock_error_ms=settings.clock_error_ms,
     ),
     "set": lambda history, _: sets_and_counters.check_set(history),
     "counter": lambda history, _: sets_and_counters.check_counter(history),
-    "crdt": lambda history, told: convergence.check(history, remove_wins=told.remove_wins),
+    "crdt": lambda history, settings: convergence.check(history, remove_wins=settings.remove_wins),
     "locks": lambda history, _: locks.check(history),
 }
 
@@ -83,10 +85,10 @@ def check(model: str, history: History, options: Options | None = None) -> Verdi
     """
     if model not in CHECKERS:
         raise UsageError(f"there is no model {model!r}: choose one of {', '.join(CHECKERS)}")
-    evaluate, told = CHECKERS[model], options or Options()
-    verdict = evaluate(history, told)
+    evaluate, settings = CHECKERS[model], options or Options()
+    verdict = evaluate(history, settings)
     if verdict.verdict == "broken":
-        verdict.counterexample = _shown(evaluate, told, history, verdict)
+        verdict.counterexample = _shown(evaluate, settings, history, verdict)
     return verdict
 
 

@@ -96,14 +96,14 @@ def check_feed(
     A `conflicts` operation returns the lost values of its key, or [key, value] pairs if it has no
     key.
     """
-    told: set[Hashable] = set()
+    reported: set[Hashable] = set()
     for op in feeds:
         if op.key == key:
-            told |= {freeze(value) for value in elements(op)}
+            reported |= {freeze(value) for value in elements(op)}
         elif op.key is None:
             wanted = "a feed without a key must return [key, value] pairs"
             pairs = [pair(op, item, wanted) for item in elements(op)]
-            told |= {freeze(lost) for its_key, lost in pairs if its_key == key}
+            reported |= {freeze(lost) for its_key, lost in pairs if its_key == key}
     kept = {freeze(read.result) for read in finals}
     writes = [op for op in updates if op.outcome != "fail"]
     return [
@@ -115,6 +115,6 @@ def check_feed(
         for op in writes
         if finals
         and op.outcome == "ok"
-        and freeze(op.value) not in kept | told
+        and freeze(op.value) not in kept | reported
         and _alive(op, writes)
     ]

@@ -131,13 +131,13 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
     seen: set[tuple[int, int, int, State]] = set()
     stack: list[tuple[int, int, State, int, int, int]] = []
     state, base, bits, taken = initial, 0, 0, 0
-    entry, unknown, looking = following[head], 0, True
+    entry, unknown, pure_pass = following[head], 0, True
     done = deepest = steps = 0
     stuck = -1
     while done < count:
         i = operation[entry]
         if i >= 0:  # a call: may it take effect now?
-            if pure[i] is not looking:
+            if pure[i] is not pure_pass:
                 entry = following[entry]
                 continue
             steps += 1
@@ -150,14 +150,14 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
                 full = (new_bits ^ (new_bits + 1)).bit_length() - 1
                 new_base += full
                 new_bits >>= full
-            if not looking:
+            if not pure_pass:
                 free = not tracked or given[state] or needed[state] <= (needs[i] == state)
                 configuration = (new_base, new_bits, taken, after)
                 if configuration in seen or not (free or after == state):
                     entry = following[entry]
                     continue
                 seen.add(configuration)
-            stack.append((entry, PURE if looking else IMPURE, state, base, bits, taken))
+            stack.append((entry, PURE if pure_pass else IMPURE, state, base, bits, taken))
             state, base, bits = after, new_base, new_bits
             done += 1
             if tracked:
@@ -165,13 +165,13 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
                 given[gives[i]] -= 1
             goes_on = following[entry]
             lists.lift(entry, return_of[i])
-            if looking:
+            if pure_pass:
                 entry = goes_on if goes_on != return_of[i] else following[goes_on]
             else:
-                entry, unknown, looking = following[head], 0, True
+                entry, unknown, pure_pass = following[head], 0, True
             continue
-        if looking:  # no more pure calls match this state
-            entry, looking = following[head], False
+        if pure_pass:  # no more pure calls match this state
+            entry, pure_pass = following[head], False
             continue
         # A return: later calls must wait, but unknown operations may take effect before it.
         if done >= deepest:
@@ -212,6 +212,6 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
         stack.append((entry, unknown, state, base, bits, taken))
         given[maybe_gives[unknown]] -= 1
         state, taken = after, taken | 1 << unknown
-        entry, unknown, looking = following[head], 0, True
+        entry, unknown, pure_pass = following[head], 0, True
     order = [known[operation[e]] if how < 0 else maybe[how] for e, how, *_ in stack]
     return Search(True, steps, tuple(order))

@@ -124,11 +124,11 @@ class _Cut:
             self._dots_left -= 1
             self._put(path, leaf, actor, seq)
             if version is not None:  # also include its dot and that of its last change
-                self._speak_of(actor, (seq - 1, seq))
-                self._speak_of(actor, (version - 1, version))
+                self._cover(actor, (seq - 1, seq))
+                self._cover(actor, (version - 1, version))
         high = spans[-1] if end is None else end
         if low < high:
-            self._speak_of(actor, without(common(spans, (low, high)), seen))
+            self._cover(actor, without(common(spans, (low, high)), seen))
         return end
 
     def gone(self, actor: int, low: int) -> int | None:
@@ -139,10 +139,10 @@ class _Cut:
         both = common(common(spans, (low, spans[-1])), seen)
         dead = without(both, _spans_of(seq for seq, _ in self._alive(actor, low)))
         room = max(1, (self._bytes_max - self._bytes) // (2 * NUMBER_BYTES))
-        told = dead[: 2 * room]
-        self._bytes += len(told) * NUMBER_BYTES
-        self._speak_of(actor, told)
-        return told[-1] if len(told) < len(dead) else None
+        included = dead[: 2 * room]
+        self._bytes += len(included) * NUMBER_BYTES
+        self._cover(actor, included)
+        return included[-1] if len(included) < len(dead) else None
 
     def _alive(self, actor: int, low: int, skip: Spans = ()) -> Iterable[tuple[int, Leaf]]:
         """The actor's dots above `low`, in order, each with the leaf that has it. Dots in `skip`
@@ -163,7 +163,7 @@ class _Cut:
         found.sort()
         return ((seq, having[at]) for seq, at in found)
 
-    def _speak_of(self, actor: int, spans: Spans) -> None:
+    def _cover(self, actor: int, spans: Spans) -> None:
         if spans:
             mine = self.part.context.spans
             mine[actor] = union(mine.get(actor, ()), spans)

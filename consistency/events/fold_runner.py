@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.consistency.events import folds
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
-from quorate.consistency.events.folds import FoldFunction, Pace, Snapshot, Target
+from quorate.consistency.events.folds import FoldFunction, Snapshot, SnapshotSchedule, Target
 from quorate.consistency.events.port import LogPort
 from quorate.consistency.events.reader import EventReadOptions, LogReader
 from quorate.core import codec
@@ -48,7 +48,7 @@ class FoldRunner:
         version: Version = {} if base is None else dict(base.version)
         state = codec.decode_value(start if base is None else base.state)
         self.counts["snapshots_used"] += base is not None
-        pace, last, made, whole = Pace(self._every), None, list[Snapshot](), True
+        pace, last, made, whole = SnapshotSchedule(self._every), None, list[Snapshot](), True
         async with aclosing(self._reading.walk(dict(version), target, how)) as walk:
             async for event, counts in walk:
                 if counts and isinstance(event.value, Unreadable):

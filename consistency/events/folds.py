@@ -141,7 +141,7 @@ def slot_for(kept: Sequence[Snapshot | None], count: int) -> int:
     return min(rows, key=hole)[1]
 
 
-class Pace:
+class SnapshotSchedule:
     """Schedules snapshots during a fold: after `every` events, then at growing intervals."""
 
     def __init__(self, every: int) -> None:

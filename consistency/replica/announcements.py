@@ -14,7 +14,7 @@ from quorate.consistency.replica.progress import Knowledge
 from quorate.consistency.replica.states import Vector
 from quorate.consistency.versions.hlc import HybridClock
 
-TELL_ANYWAY_TICKS = 20
+REPEAT_TICKS = 20
 """An unchanged progress report is repeated after this many ticks."""
 
 
@@ -41,7 +41,7 @@ class Announcements:
         self._hlc = hlc
         self._drift_max_ms = config.drift_max_ms
         self._send = send
-        self._told: dict[str, tuple[Any, int]] = {}
+        self._announced: dict[str, tuple[Any, int]] = {}
         self._ticks = 0
 
     def heads(self) -> Vector:
@@ -54,7 +54,7 @@ class Announcements:
 
     def greet(self, peer: str, *, reply: bool = False) -> None:
         """Send this host's identity and progress to `peer`."""
-        self._told.pop(peer, None)
+        self._announced.pop(peer, None)
         parts = message(
             "hello",
             h=self.heads(),
@@ -78,8 +78,8 @@ class Announcements:
         jumped = round((wall_ms - own_ms) / self._drift_max_ms)
         notification = epoch, vector, heads, jumped
         for peer in self._key_owners.others():
-            told, at = self._told.get(peer, (None, 0))
-            if told == notification and not now and self._ticks - at < TELL_ANYWAY_TICKS:
+            announced, at = self._announced.get(peer, (None, 0))
+            if announced == notification and not now and self._ticks - at < REPEAT_TICKS:
                 continue
             if self._send(peer, message("know", e=epoch, v=vector, h=heads, w=times_ms), False):
-                self._told[peer] = (notification, self._ticks)
+                self._announced[peer] = (notification, self._ticks)

@@ -65,13 +65,13 @@ class ClockAgreement:
             return False
         return True
 
-    def on_times(self, peer: str, told: Any) -> None:
+    def on_times(self, peer: str, report: Any) -> None:
         """Handle a peer's report of its time. Raises `Malformed`.
 
         A peer that is too far ahead is warned before its updates must be rejected. A peer whose
         time is close to this host's is no longer counted as rejecting it.
         """
-        own_ms, wall_ms = _times_of(told)
+        own_ms, wall_ms = _times_of(report)
         self._outgoing.peer(peer).wall = wall_ms, self._now()
         ahead_ms, drift_max_ms = own_ms - self._hlc.now_ms(), self._config.drift_max_ms
         if ahead_ms > drift_max_ms and not self._agree(own_ms, wall_ms):
@@ -84,9 +84,9 @@ class ClockAgreement:
 
     # --- this host's clock ------------------------------------------------------------------------
 
-    def on_ahead(self, peer: str, told: Any) -> None:
+    def on_ahead(self, peer: str, report: Any) -> None:
         """Handle a peer's report that this host's clock is ahead. Raises `Malformed`."""
-        own_ms, wall_ms = _times_of(told)
+        own_ms, wall_ms = _times_of(report)
         known = self._outgoing.peer(peer)
         self._outgoing.rewind(known)
         if self._agree(own_ms, wall_ms):
@@ -129,9 +129,9 @@ class ClockAgreement:
             self._on_problem(f"host {peer!r} refuses this host's clock: it is too far ahead")
 
 
-def _times_of(told: Any) -> tuple[int, int]:
+def _times_of(report: Any) -> tuple[int, int]:
     """Parse a peer's hybrid time and wall time, in milliseconds. Raises `Malformed`."""
-    times = cast(list[Any], told) if isinstance(told, list) else []
+    times = cast(list[Any], report) if isinstance(report, list) else []
     if len(times) != 2 or any(type(ms) is not int for ms in times):
         raise Malformed("a host's time and its wall clock must be numbers of milliseconds")
     return times[0], times[1]

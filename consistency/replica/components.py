@@ -29,7 +29,7 @@ from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Send, UpdateSender, message
 from quorate.consistency.replica.progress import Knowledge
-from quorate.consistency.replica.quarantine import Unread
+from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.recovery import Recovery
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 from quorate.consistency.replica.rescans import Rescans
@@ -90,7 +90,7 @@ class ReplicaParts:
         self.key_states = KeyStates(state, config.cache_keys_max)
         self.key_owners = KeyOwners(host_id, self.key_states)
         self.feed = ConflictFeed(state, config.conflicts_max)
-        self.unread = Unread(self.key_states, hooks.on_problem, self._tell_unread)
+        self.unread = Quarantine(self.key_states, hooks.on_problem, self._tell_unread)
         self.merger = StateMerger(
             self.key_states,
             self.feed,

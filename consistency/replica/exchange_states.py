@@ -22,7 +22,7 @@ from quorate.consistency.replica.large_updates import StateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.progress import Knowledge
-from quorate.consistency.replica.quarantine import Unread
+from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import (
     KeyState,
@@ -47,7 +47,7 @@ class ExchangeStates:
         *,
         key_states: KeyStates,
         merger: StateMerger,
-        unread: Unread,
+        unread: Quarantine,
         knowledge: Knowledge,
         key_owners: KeyOwners,
         freshness: Freshness,

@@ -84,7 +84,7 @@ class Flusher:
         self._on_fatal = on_fatal
         self._running = False
         self._stopped = False
-        self._told: list[Done] = []
+        self._callbacks: list[Done] = []
         self._waiting: list[Done] = []
         self._again = False
         self._timer: Timer | None = None
@@ -114,7 +114,7 @@ class Flusher:
             return
         self._running = True
         if done is not None:
-            self._told.append(done)
+            self._callbacks.append(done)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -140,7 +140,7 @@ class Flusher:
 
     def _is_urgent(self) -> bool:
         backlog = self._key_states.unsettled_keys
-        return bool(self._told) or self._again or backlog >= self._config.flush_keys
+        return bool(self._callbacks) or self._again or backlog >= self._config.flush_keys
 
     def write(self, mark: Mark) -> None:
         """Write the last records of a flush: the Merkle pages and the mark."""
@@ -163,8 +163,8 @@ class Flusher:
             self._counts["full"] += 1
         else:
             self._on_fatal(error)
-        told, self._told = self._told, []
-        for done in told:
+        callbacks, self._callbacks = self._callbacks, []
+        for done in callbacks:
             done(error)
         if self._again:
             self._again = False

@@ -57,15 +57,15 @@ class Freshness:
             member.heads, member.heads_at = heads, asked_at
         if len(member.waiting) < PROBES_WAITING_MAX:
             member.waiting.append((asked_at, heads))
-        self._look(member)
+        self._refresh(member)
 
     def on_seen(self) -> None:
         """Recheck the pending replies after more updates have arrived."""
         for member in self._members.values():
             if member.waiting:
-                self._look(member)
+                self._refresh(member)
 
-    def _look(self, member: Member) -> None:
+    def _refresh(self, member: Member) -> None:
         seen = self._seen
         done = [
             (at, heads)

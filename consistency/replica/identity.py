@@ -133,7 +133,7 @@ AHEAD = b"ahead"
 """Key, beside the key states, of `Knowledge.ahead`."""
 
 
-class Previous(NamedTuple):
+class PreviousActor(NamedTuple):
     """The actor found on disk, its last sequence number, and the last one in the log."""
 
     actor: int
@@ -172,7 +172,7 @@ class ActorSelector:
         self._hooks = hooks
         self._on_new_actor = on_new_actor
         self.wait_until = wait_until
-        self._previous = Previous(0, 0, 0)
+        self._previous = PreviousActor(0, 0, 0)
         self._vouched: dict[str, frozenset[str]] = {}
         """For each host that vouched, the members that it knows."""
         self._rollback_reported = False
@@ -190,7 +190,7 @@ class ActorSelector:
     def begin(self, head: int, logged: int) -> None:
         """Give the writer its first actor, after recovery found `head` and `logged` on disk."""
         identity = self._identity
-        self._previous = Previous(identity.actor, head, logged)
+        self._previous = PreviousActor(identity.actor, head, logged)
         if (stored := self._states.get(META, AHEAD)) is not None:
             self._knowledge.saw_ahead(vector_from(codec.loads(stored)))
         if identity.is_new:

@@ -273,8 +273,8 @@ class UpdateReceiver:
         self._clocks.on_ahead(peer, parts["w"])
 
     def _on_probe(self, peer: str, parts: dict[str, Any]) -> None:
-        told = self._knowledge.orphans(self._identity.own) | self._announcements.heads()
-        self._send(peer, message("heads", id=parts["id"], h=told), False)
+        known_heads = self._knowledge.orphans(self._identity.own) | self._announcements.heads()
+        self._send(peer, message("heads", id=parts["id"], h=known_heads), False)
         if self._outgoing.hurry(peer):
             self._plan_pump()
 

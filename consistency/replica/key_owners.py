@@ -37,10 +37,10 @@ class KeyOwners:
         if self.ring is not None and ring.epoch <= self.ring.epoch:
             return False
         self.placement = Placement(ring)
-        self.look()
+        self.refresh()
         return True
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Recompute `everywhere` after the ring, the members or the stores have changed."""
         ring = self.ring
         if ring is None:

@@ -19,7 +19,7 @@ from quorate.consistency.replica import batches
 from quorate.consistency.replica.conflict_feed import ConflictFeed
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
-from quorate.consistency.replica.quarantine import Unread
+from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.states import (
     CrdtState,
     KeyState,
@@ -57,7 +57,7 @@ class StateMerger:
         observer: Callable[[str], Callable[[str, str], None]],
         on_conflict: Callable[[Conflict], None],
         on_overwritten: Callable[[Conflict], None],
-        unread: Unread,
+        unread: Quarantine,
     ) -> None:
         self._key_states = key_states
         self._feed = feed

@@ -450,14 +450,14 @@ class UpdateSender:
 
     def walls_agree(self) -> bool:
         """Whether the wall clocks of most hosts that are linked are near this host's."""
-        told = [peer.wall for peer in self.peers.values() if peer.greeted]
+        walls = [peer.wall for peer in self.peers.values() if peer.greeted]
         now, (_, own_ms) = self._now(), self._times_ms()
         near = 0
-        for wall in told:
+        for wall in walls:
             if wall is not None:
                 ahead_ms = wall[0] + (now - wall[1]) * 1000 - own_ms
                 near += abs(ahead_ms) <= self._config.drift_max_ms
-        return near * 2 > len(told)
+        return near * 2 > len(walls)
 
     # --- progress of the peers --------------------------------------------------------------------
 

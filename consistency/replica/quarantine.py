@@ -30,10 +30,10 @@ KEPT: Final = (
 )
 STATES_MAX_PER_KEY: Final = 8
 """States only grow, so the newest few of a key contain the older ones."""
-TOLD_CHARS_MAX: Final = 300
+REASON_CHARS_MAX: Final = 300
 
 
-class Unread:
+class Quarantine:
     """The quarantined data of one host. `tell(store, key, text)` notifies the peers."""
 
     def __init__(
@@ -65,7 +65,7 @@ class Unread:
         if row_key in rows:
             return False
         if not rows:
-            text = str(why)[:TOLD_CHARS_MAX]
+            text = str(why)[:REASON_CHARS_MAX]
             self._on_problem(f"store {name!r}, key {key!r}: {KEPT} ({text})")
             self._tell(name, key, text)
         states = [known for known, is_state in rows.items() if is_state]

@@ -83,7 +83,7 @@ class StoreReplica(ReplicaParts):
         if self.key_owners.take(ring):
             self._check_ring()
             self.announcements.tell(now=True)
-            self.rescans.look()
+            self.rescans.start_ready()
 
     def on_members(self, hosts: list[str]) -> None:
         """Set the members, which may all make updates. Freshness is measured against them."""
@@ -95,7 +95,7 @@ class StoreReplica(ReplicaParts):
 
     def _check_ring(self) -> None:
         owners = self.key_owners
-        owners.look()
+        owners.refresh()
         routed_by = owners.epoch, owners.members, self.stores()
         if owners.everywhere:
             self.outgoing.routes = None

@@ -39,9 +39,9 @@ class Rescans:
 
     def ask(self, peer: str, epoch: int) -> None:
         self._asked[peer] = epoch
-        self.look()
+        self.start_ready()
 
-    def look(self) -> None:
+    def start_ready(self) -> None:
         """Start the requested rescans whose ring this host now knows."""
         ring = self._key_owners.ring
         epoch = 0 if ring is None else ring.epoch

@@ -59,7 +59,7 @@ class MoverConfig:
 
 
 @dataclass(slots=True)
-class Site:
+class RingContext:
     """The host's dependencies, ring and connectivity, as the mover's components see them."""
 
     host_id: str
@@ -102,7 +102,7 @@ class _PeerSync:
     """Runs exchanges with one peer in sequence, grouping stores that need the same partitions."""
 
     def __init__(
-        self, site: Site, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]
+        self, site: RingContext, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]
     ) -> None:
         self._site, self._peer, self._parts, self._done = site, peer, parts, done
         self._handled: set[str] = set()

@@ -193,16 +193,16 @@ class RingCoordinator:
         self._heard = {host: self._heard.get(host, now) for host in self.members}
         self._heard[self.host_id] = now
         epoch = 0 if self.ring is None else self.ring.epoch
-        said = {h: r for h, r in self._reports.items() if h in self.members}
+        reports = {h: r for h, r in self._reports.items() if h in self.members}
         absent = {h: max(0.0, now - at) for h, at in self._heard.items() if h in self.members}
         return View(
             ring=self.ring,
             members=self.members,
             absent_s=absent,
-            ready=frozenset(h for h, r in said.items() if r.ready and r.epoch == epoch),
-            leaving=frozenset(h for h, r in said.items() if r.leaving),
+            ready=frozenset(h for h, r in reports.items() if r.ready and r.epoch == epoch),
+            leaving=frozenset(h for h, r in reports.items() if r.leaving),
             quorum=self.leads and self.quorum,
-            silent=self.members - said.keys() - {self.host_id},
+            silent=self.members - reports.keys() - {self.host_id},
         )
 
     def statistics(self) -> dict[str, object]:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, cast
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import Site
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Shard
 from quorate.core.codec import Malformed
 
@@ -58,7 +58,7 @@ class Absent:
         on_change: Called when a record was cleared, and when the records have reached the disk.
     """
 
-    def __init__(self, site: Site, on_change: Callable[[], None]) -> None:
+    def __init__(self, site: RingContext, on_change: Callable[[], None]) -> None:
         self._site = site
         self._on_change = on_change
         saved = site.data.load_absent()

@@ -15,7 +15,7 @@ from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.ports import Send
 from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
 from quorate.consistency.ring import missing_shards
-from quorate.consistency.ring.context import MoverConfig, MoverHooks, Site
+from quorate.consistency.ring.context import MoverConfig, MoverHooks, RingContext
 from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
 from quorate.consistency.ring.ports import HostReport, Movable
 from quorate.consistency.ring.repair_schedule import Maintenance
@@ -45,8 +45,8 @@ class Mover:
         config: MoverConfig | None = None,
     ) -> None:
         self._hooks = hooks or MoverHooks()
-        inner = _Inner(self)
-        self._site = Site(
+        inner = _ForwardingHooks(self)
+        self._site = RingContext(
             host_id, data, exchange, send, clock, scheduler, rng, inner, config or MoverConfig()
         )
         self.gaining = ShardAcquisition(self._site)
@@ -232,7 +232,7 @@ class Mover:
         self._hooks.on_lost(hosts, done)
 
 
-class _Inner(MoverHooks):
+class _ForwardingHooks(MoverHooks):
     """Forwards the hooks of the mover's components to the mover."""
 
     def __init__(self, mover: Mover) -> None:
@@ -251,7 +251,7 @@ class _Inner(MoverHooks):
         self._mover.lost_shards(hosts, done)
 
 
-def _why_blocked(site: Site, dropping: ShardRelease, reports: Iterable[Report]) -> str:
+def _why_blocked(site: RingContext, dropping: ShardRelease, reports: Iterable[Report]) -> str:
     """Return the reason as a clause for an error message."""
     placement = site.placement
     if placement is None:
@@ -279,7 +279,9 @@ def _why_blocked(site: Site, dropping: ShardRelease, reports: Iterable[Report]) 
     )
 
 
-def _lacks(site: Site, placement: Placement, dropping: ShardRelease, host: str) -> str | None:
+def _lacks(
+    site: RingContext, placement: Placement, dropping: ShardRelease, host: str
+) -> str | None:
     """Describe some data that `host` needs before this host can leave, or return None."""
     made = site.data.unpushed_key(host)
     if made is not None:
@@ -295,7 +297,7 @@ def _lacks(site: Site, placement: Placement, dropping: ShardRelease, host: str) 
 
 
 def _stray(
-    site: Site, placement: Placement, dropping: ShardRelease, host: str
+    site: RingContext, placement: Placement, dropping: ShardRelease, host: str
 ) -> tuple[str, str] | None:
     """Return (store, key) of the first local key that `host` has yet to take over."""
     for store, replicas in site.data.stores().items():

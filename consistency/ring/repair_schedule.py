@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import Site, meet
+from quorate.consistency.ring.context import RingContext, meet
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Shard
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 
@@ -28,7 +28,7 @@ PUT_OFF_EXCHANGES_MAX = 6
 class Maintenance:
     """Runs the periodic and gap-triggered exchanges of one host."""
 
-    def __init__(self, site: Site, gaining: ShardAcquisition) -> None:
+    def __init__(self, site: RingContext, gaining: ShardAcquisition) -> None:
         self._site = site
         self._gaining = gaining
         self._due_at = 0.0

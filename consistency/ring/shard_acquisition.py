@@ -13,7 +13,7 @@ records what may be missing because of that.
 from __future__ import annotations
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import Site
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.missing_shards import NO_SHARDS, Absent, ByMember
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 
@@ -21,7 +21,7 @@ from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shar
 class ShardAcquisition:
     """The shards that this host takes over under the current ring."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: RingContext) -> None:
         self._site = site
         self._epoch = 0
         self._pending = NO_SHARDS
@@ -40,7 +40,7 @@ class ShardAcquisition:
         self._compared: set[str] = set()
         self._retry_at: dict[str, float] = {}
         self.absent = Absent(site, self._on_absent_changed)
-        self._told = 0
+        self._reported_epoch = 0
         self.given_up = self.moves = 0
 
     # --- queries --------------------------------------------------------------------------------
@@ -66,7 +66,7 @@ class ShardAcquisition:
         """Whether every shard gained under the current ring is here."""
         return (
             self._epoch > 0
-            and self._told == self._epoch
+            and self._reported_epoch == self._epoch
             and self.absent.is_saved
             and self._site.numbers_of_replicas() <= self._numbers
         )
@@ -101,7 +101,7 @@ class ShardAcquisition:
         if fresh:
             self._compared.clear()
             self._helped.clear()
-            self._told = 0
+            self._reported_epoch = 0
 
     def on_members(self) -> None:
         """Follow a membership change, or the current list after a start with an older one."""
@@ -240,7 +240,7 @@ class ShardAcquisition:
         return self._pending.difference(*(sources[p] for p in sources if p in self._compared))
 
     def _finished(self) -> bool:
-        if self._told == self._epoch:
+        if self._reported_epoch == self._epoch:
             return False
         if not self._pending:
             return True
@@ -270,7 +270,7 @@ class ShardAcquisition:
         self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)
         self._pending = NO_SHARDS
         self._ready.clear()
-        self._told = self._epoch
+        self._reported_epoch = self._epoch
         self._site.hooks.on_ready(self._epoch)
 
     def statistics(self) -> dict[str, object]:

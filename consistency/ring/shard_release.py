@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.tree import PARTITION_LEVEL
-from quorate.consistency.ring.context import Site
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement
 
 Stray = tuple[str, int]
@@ -34,9 +34,9 @@ class _Check:
 class ShardRelease:
     """Hands over and drops the strays of one host."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: RingContext) -> None:
         self._site = site
-        self._look_at = 0.0
+        self._check_at = 0.0
         self._checks: dict[Stray, _Check] = {}
         self._queue: deque[Stray] = deque()
         self._running = False
@@ -52,7 +52,7 @@ class ShardRelease:
         """Adopt a newer ring, which invalidates all earlier confirmations."""
         keeps = self._site.host_id not in placement.ring.hosts
         delay_s = 0.0 if keeps else self._site.config.drop_after_s
-        self._look_at = self._site.clock.monotonic() + delay_s
+        self._check_at = self._site.clock.monotonic() + delay_s
         self._checks.clear()
         self._queue.clear()
         self._retry_at.clear()
@@ -99,12 +99,12 @@ class ShardRelease:
         """Start the comparisons and drops that are due. Called at every tick."""
         placement = self._placement()
         now = self._site.clock.monotonic()
-        if placement is None or now < self._look_at or self._owns_all(placement):
+        if placement is None or now < self._check_at or self._owns_all(placement):
             return
         self._site.data.settle()
         strays = self._strays(placement)
         if not strays:
-            self._look_at = now + self._site.config.drop_after_s
+            self._check_at = now + self._site.config.drop_after_s
         self._checks = {s: check for s, check in self._checks.items() if s in strays}
         if not self._running:
             self._check_some(placement, strays)

@@ -37,7 +37,7 @@ class Catalog:
         row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
         return None if row is None else _definition(name, record_of(row).value)
 
-    def look(self, merges: Callable[[str], Any]) -> list[StoreDef]:
+    def refresh(self, merges: Callable[[str], Any]) -> list[StoreDef]:
         """Adopt the definitions that other hosts have made, and return the new ones.
 
         `merges(name)` returns this host's merge function, if any. Raises `ConfigError` if this host

@@ -20,7 +20,7 @@ from quorate.consistency.store.backlog import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import Losses
-from quorate.consistency.store.owner_timeouts import Silence
+from quorate.consistency.store.owner_timeouts import OwnerTimeouts
 from quorate.consistency.store.shadowed_values import HiddenValues
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, MakeFuture, Notifier
 from quorate.consistency.strong_plane import StrongPlane
@@ -98,7 +98,7 @@ class StoreContext(ReplicaHooks):
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
         """
-        self.silence = Silence(
+        self.silence = OwnerTimeouts(
             group, context.rtt_s, self.notification.notify, self._disk_has_stalled
         )
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
@@ -240,14 +240,14 @@ class StoreContext(ReplicaHooks):
         if ring.epoch > self.epoch or self.placement is None:
             self.placement, self.epoch = Placement(ring), ring.epoch
             self.replica.on_ring(ring)
-            for told in self.on_placement:
-                told()
+            for listener in self.on_placement:
+                listener()
             self.notification.notify()
 
     def on_ready(self) -> None:
         """Notify listeners that this host has received more of the shards that it owns."""
-        for told in self.on_placement:
-            told()
+        for listener in self.on_placement:
+            listener()
         self.notification.notify()
 
     def whole(self, replicas: int) -> bool:

@@ -178,7 +178,7 @@ def _default_level(own: UpdateLevel, session: Session | None, crdt: bool) -> Upd
     return "session" if session is not None and own == "eventual" else own
 
 
-class WantedRead(NamedTuple):
+class ReadRequest(NamedTuple):
     """The validated options of one read."""
 
     level: ReadLevel
@@ -189,7 +189,7 @@ class WantedRead(NamedTuple):
 
 def wanted_read(
     core: Keyspace, defaults: Defaults, key: str, options: Mapping[str, Any], *, crdt: bool
-) -> WantedRead:
+) -> ReadRequest:
     """Validate the options of a read. Raises `UsageError`."""
     session: Any = options.get("session")
     level: Any = options.get("level")
@@ -206,7 +206,7 @@ def wanted_read(
         or policy not in levels.ON_PARTITION
     ):
         _refuse_read(core.what(key), options, level, policy, crdt=crdt)
-    return WantedRead(level, session, policy, core.plane.until(options.get("timeout")))
+    return ReadRequest(level, session, policy, core.plane.until(options.get("timeout")))
 
 
 def _refuse_read(

@@ -33,7 +33,7 @@ PING_AGAIN_S: Final = 0.25
 PING_TIMEOUT_S: Final = 10.0
 
 
-class Silence:
+class OwnerTimeouts:
     """When each peer last answered this host, and which pings it has not answered since."""
 
     def __init__(

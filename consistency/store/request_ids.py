@@ -169,8 +169,8 @@ class RequestIds:
         """Return the (store, key) of an ID, in the same partition as the updated key."""
         name = f"{STORE}{core.definition.replicas}"
         request = key_of(thing_of(core.name, key), request_id)
-        ways = routes(name)[self._plane.replica.partition_of(core.name, key)]
-        return name, f"{ways[request[0] % len(ways)]}/{request.hex()}"
+        prefixes = routes(name)[self._plane.replica.partition_of(core.name, key)]
+        return name, f"{prefixes[request[0] % len(prefixes)]}/{request.hex()}"
 
     # --- expiry -----------------------------------------------------------------------------------
 
@@ -186,7 +186,7 @@ class RequestIds:
             # Stamps are Unix times. One wrong clock, this host's included, must not age them.
             time = plane.group.time
             now_ms = min(plane.replica.hlc.now_ms(), time.to_wall_ms(time.now_ms()))
-            kept += sum(self._look_at(name, key, now_ms) for key in keys[-STEP_KEYS:])
+            kept += sum(self._expire(name, key, now_ms) for key in keys[-STEP_KEYS:])
             left = keys[:-STEP_KEYS]
             if left:
                 pause_s = STEP_S
@@ -195,7 +195,7 @@ class RequestIds:
                 self._added[name].clear()
         plane.group.scheduler.call_later(pause_s, partial(self._sweep, name, left, kept))
 
-    def _look_at(self, name: str, key: str, now_ms: int) -> bool:
+    def _expire(self, name: str, key: str, now_ms: int) -> bool:
         """Delete the ID if it has expired, and return whether it remains."""
         replica = self._plane.replica
         state = replica.read(name, key)

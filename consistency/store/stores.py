@@ -72,7 +72,7 @@ class HostStores:
     ) -> Store:
         """See `Host.store`. Raises `ConfigError`, `UsageError`."""
         what = f"store {name!r:.60}"
-        definition = self._told(name, replicas, resolver, merge, merge_samples)
+        definition = self._definition_of(name, replicas, resolver, merge, merge_samples)
         levels.check_count("siblings_max", siblings_max, SIBLINGS_LIMIT_VALUES, what)
         policy = levels.check_on_partition(on_partition, what)
         level = (
@@ -86,7 +86,7 @@ class HostStores:
         store: Store = Store(parts, defaults)
         return store if type is None else TypedStore(store, type)
 
-    def _told(
+    def _definition_of(
         self, name: str, replicas: Any, resolver: Any, merge: Any, samples: list[Any] | None
     ) -> StoreDef:
         check_store_name(name)
@@ -109,23 +109,23 @@ class HostStores:
                 check_merge(merge, samples)
         return StoreDef(name, resolver, merge, replicas, SIBLINGS_MAX).check()
 
-    def _parts_of(self, told: StoreDef, *, defined: bool) -> StoreComponents:
-        name, catalog = told.name, self.plane.catalog
+    def _parts_of(self, declared: StoreDef, *, defined: bool) -> StoreComponents:
+        name, catalog = declared.name, self.plane.catalog
         known = catalog.agreed.get(name)
         if known is None and (peeked := catalog.peek(name)) is not None:
-            catalog.compare(told, peeked)
-            catalog.take(peeked._replace(merge=told.merge))
+            catalog.compare(declared, peeked)
+            catalog.take(peeked._replace(merge=declared.merge))
             known = catalog.agreed[name]
         if known is not None:
             if defined:
-                catalog.compare(told, known)
-            if told.merge is not None and told.merge is not known.merge:
-                catalog.take(known._replace(merge=told.merge))
+                catalog.compare(declared, known)
+            if declared.merge is not None and declared.merge is not known.merge:
+                catalog.take(known._replace(merge=declared.merge))
             self._refused.pop(name, None)
-        parts = self._made(told if known is None else catalog.agreed[name])
+        parts = self._made(declared if known is None else catalog.agreed[name])
         if known is None and name not in self._asking:
             self._asking.add(name)
-            self.plane.spawn(self._ask(told), f"define store {name}")
+            self.plane.spawn(self._ask(declared), f"define store {name}")
         return parts
 
     def _made(self, definition: StoreDef) -> StoreComponents:
@@ -157,14 +157,14 @@ class HostStores:
             parts.core.redefine(agreed)
         parts.agreed = self.plane.placement is not None and agreed.name not in self._refused
 
-    async def _ask(self, told: StoreDef) -> None:
+    async def _ask(self, declared: StoreDef) -> None:
         """Register the store with the group, retrying until the group answers."""
-        plane, name = self.plane, told.name
+        plane, name = self.plane, declared.name
         what = f"the definition of store {name!r}"
         try:
             while True:
                 try:
-                    await plane.catalog.agree(told, ASK_S)
+                    await plane.catalog.agree(declared, ASK_S)
                     if not plane.keyring.is_ready():
                         await plane.keyring.ready(ASK_S)
                     break
@@ -230,7 +230,7 @@ class HostStores:
 
     def look(self) -> None:
         """Pick up store definitions after the group's state has changed."""
-        for definition in self.plane.catalog.look(self._merge_of):
+        for definition in self.plane.catalog.refresh(self._merge_of):
             if definition.name in self._parts:
                 self._made(definition)
 
@@ -252,7 +252,7 @@ class HostStores:
         """
         await self._placed()
         if method != wire.WRITE:
-            await self._declared(check_store_name(args[0]))
+            await self._await_definition(check_store_name(args[0]))
         parts = self._asked_for(args[0])
         if method == wire.KEYS:
             _, prefix, after, limit = args
@@ -293,7 +293,7 @@ class HostStores:
                 plane.check()
                 raise NotCommitted(f"host {plane.host_id!r} does not know yet who owns which keys")
 
-    async def _declared(self, name: str) -> None:
+    async def _await_definition(self, name: str) -> None:
         """Wait briefly for a new store's definition, which the requester may have applied first."""
         plane = self.plane
         until = plane.clock.monotonic() + DEFINITION_WAIT_S

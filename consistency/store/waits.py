@@ -192,23 +192,23 @@ class Notifier:
         """Wait for a notification. Return False after `until`, or if the notifier is stopped."""
         if self._stopped or self._clock.monotonic() >= until:
             return False
-        look = _Waiter(self._make_future(), until)
-        self._waiters[look] = None
+        waiter = _Waiter(self._make_future(), until)
+        self._waiters[waiter] = None
         if until != NEVER:
-            look.bucket = self._deadlines.add(until, look)
+            waiter.bucket = self._deadlines.add(until, waiter)
         try:
-            await look.future
+            await waiter.future
         finally:
-            self._waiters.pop(look, None)
-            if look.bucket is not None:
-                look.bucket.pop(look, None)
+            self._waiters.pop(waiter, None)
+            if waiter.bucket is not None:
+                waiter.bucket.pop(waiter, None)
         return not self._stopped and self._clock.monotonic() < until
 
-    async def until(self, look: Callable[[], bool], until: float) -> bool:
-        """Wait until `look()` is true. Return False if it is still false at the deadline."""
-        while not look():
+    async def until(self, condition: Callable[[], bool], until: float) -> bool:
+        """Wait until `condition()` is true. Return False if it is still false at the deadline."""
+        while not condition():
             if not await self.wait(until):
-                return look()
+                return condition()
         return True
 
     def stop(self) -> None:

@@ -51,10 +51,10 @@ class HybridClock:
         "_drift_max_ms",
         "_jumps",
         "_last",
-        "_look_at",
         "_monotonic",
         "_offset_ms",
         "_refused",
+        "_slew_at",
         "walls_agree",
     )
 
@@ -66,7 +66,7 @@ class HybridClock:
         started = clock.monotonic()
         self._offset_ms = clock.wall() * 1000.0 - started * 1000.0
         self._checked_at = started
-        self._look_at = started + CHECK_INTERVAL_S
+        self._slew_at = started + CHECK_INTERVAL_S
         self._difference_ms = 0.0
         self._jumps = 0
         self._refused = 0
@@ -80,8 +80,8 @@ class HybridClock:
         Raises `ClockAhead` if `observe` would reject `floor`.
         """
         at = self._monotonic()
-        if at >= self._look_at:
-            self._look(at)
+        if at >= self._slew_at:
+            self._slew(at)
         last = self._last
         if floor > last:
             self.observe(floor)
@@ -102,8 +102,8 @@ class HybridClock:
         if stamp <= self._last:
             return
         at = self._monotonic()
-        if at >= self._look_at:
-            self._look(at)
+        if at >= self._slew_at:
+            self._slew(at)
         stamp_ms, own = stamp >> COUNTER_BITS, at * 1000.0 + self._offset_ms
         ahead_ms = stamp_ms - int(own)
         if ahead_ms > self._drift_max_ms:
@@ -154,7 +154,7 @@ class HybridClock:
         """Jump to the wall clock's time."""
         self._offset_ms += difference_ms
         self._difference_ms = 0.0
-        self._checked_at, self._look_at = at, at + CHECK_INTERVAL_S
+        self._checked_at, self._slew_at = at, at + CHECK_INTERVAL_S
 
     @property
     def last(self) -> int:
@@ -163,7 +163,7 @@ class HybridClock:
 
     def problem(self) -> str | None:
         """Describe a wall clock jump that this clock has not yet caught up with, or return None."""
-        self._look(self._monotonic())
+        self._slew(self._monotonic())
         difference = self._difference_ms
         if -JUMP_MIN_MS < difference < JUMP_MIN_MS:
             return None
@@ -181,7 +181,7 @@ class HybridClock:
             "refused": self._refused,
         }
 
-    def _look(self, at: float) -> None:
+    def _slew(self, at: float) -> None:
         """Slew towards the wall clock."""
         passed_s = at - self._checked_at
         difference = self._clock.wall() * 1000.0 - (at * 1000.0 + self._offset_ms)
@@ -192,4 +192,4 @@ class HybridClock:
         self._offset_ms += step
         self._difference_ms = difference - step
         self._checked_at = at
-        self._look_at = at + CHECK_INTERVAL_S
+        self._slew_at = at + CHECK_INTERVAL_S

@@ -130,7 +130,7 @@ class Barrier:
             if await self._arrive(part, lease, outcome):
                 outcome.may_be_applied = True  # others may count this party from now on
                 here.unseen.add(lease.id)
-                async with here.looking:
+                async with here.check_lock:
                     await self._with_retries(lambda: self._let_through(lease.id, here.unseen))
                 place = await self._wait_named(changes, part, lease.id)
         finally:

@@ -41,7 +41,7 @@ class LocalParties:
     present: int = 0
     unseen: set[int] = field(default_factory=set[int])
     """The leases of parties that may have completed a round that has not been written yet."""
-    looking: asyncio.Lock = field(default_factory=asyncio.Lock)
+    check_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class Claims:
@@ -142,8 +142,8 @@ class Claim:
 
     async def _holding(self, level: str, timeout: float | None) -> dict[bytes, Holder]:
         argument_checks.name(self.name)
-        look = Machine.lock if self.kind == "lock" else Machine.election
-        return holding(await self._group.read(level, timeout, look, self.name))
+        query = Machine.lock if self.kind == "lock" else Machine.election
+        return holding(await self._group.read(level, timeout, query, self.name))
 
     async def _others(self) -> list[Holder]:
         """Return the other holders according to a local read."""

@@ -30,7 +30,7 @@ from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Ending
 from quorate.core.group.history_reader import SharedHistory
 from quorate.core.group.idempotency import HostIdempotentProposer
-from quorate.core.group.large_values import LargeOnMember
+from quorate.core.group.large_values import HostLargeValues
 from quorate.core.group.loop_guard import OwnLoop, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
@@ -132,7 +132,7 @@ class Group:
         )
         self.versions = CommandVersions(self)
         self.once = HostIdempotentProposer(self, self.versions)
-        self.large = LargeOnMember(self)
+        self.large = HostLargeValues(self)
         self.reads = Reads(
             driver=self,
             clock=clock,
@@ -213,12 +213,12 @@ class Group:
         return self.machine
 
     async def read(
-        self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
+        self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
-        """Call the state machine's method `look` at a `read_point`."""
+        """Call the state machine's method `query` at a `read_point`."""
         if level == "local" and self.broken is None:
-            return look(self.machine, *args)
-        return look(await self.read_point(level, timeout), *args)
+            return query(self.machine, *args)
+        return query(await self.read_point(level, timeout), *args)
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         """Watch for changes from revision `first`, or from now if it is None."""

@@ -83,8 +83,8 @@ def key_of(thing: str, request_id: str) -> bytes:
 
     All releases must compute the same key.
     """
-    told = f"{len(thing)}\0{thing}\0{request_id}".encode()
-    return blake2b(told, digest_size=REQUEST_KEY_BYTES).digest()
+    identity = f"{len(thing)}\0{thing}\0{request_id}".encode()
+    return blake2b(identity, digest_size=REQUEST_KEY_BYTES).digest()
 
 
 def check_request_id(request_id: object) -> str:
@@ -178,13 +178,13 @@ class IdempotentProposer:
     async def first(self, thing: str, request_id: str, value: Any, timeout: float | None) -> Any:
         """Record `value` under the request ID, and return what its first call recorded."""
         data = codec.encode_value(value)
-        ways = (
+        operations = (
             commands.put(VALUE, data, ns=NAMESPACE),
             commands.get(VALUE, NAMESPACE),
             commands.delete(VALUE, NAMESPACE),
         )
         _, _, answer = await self.propose(
-            thing, commands.txn((), ways), len(data) + len(thing), timeout, request_id
+            thing, commands.txn((), operations), len(data) + len(thing), timeout, request_id
         )
         return _first_value(answer, request_id)
 

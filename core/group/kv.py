@@ -60,12 +60,12 @@ def _with_lease(command: Command, uploads: list[bytes], lease: int | Ttl) -> Com
 
 def distinct(keys: Iterable[str]) -> list[str]:
     """Return the keys of a `get_many` without repetitions. Raises `UsageError`."""
-    given: object = keys
-    if isinstance(given, str | bytes) or not hasattr(given, "__iter__"):
+    untyped: object = keys
+    if isinstance(untyped, str | bytes) or not hasattr(untyped, "__iter__"):
         raise UsageError(f"keys must be a list of strings, not {keys!r:.60}")
-    found = list(dict.fromkeys(map(check_text, keys)))
-    check_key_count(len(found))
-    return found
+    unique = list(dict.fromkeys(map(check_text, keys)))
+    check_key_count(len(unique))
+    return unique
 
 
 class KV:
@@ -332,14 +332,14 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         check_text(key)
-        given = [version is not None, revision is not None, expected is not ...]
-        if sum(given) != 1:
+        conditions = [version is not None, revision is not None, expected is not ...]
+        if sum(conditions) != 1:
             raise UsageError("cas needs exactly one of version=, revision=, expected=")
         compare = (
             dsl.version(key) == version
-            if given[0]
+            if conditions[0]
             else dsl.revision(key) == revision
-            if given[1]
+            if conditions[1]
             else dsl.value(key) == expected
         )
         encoded = codec.encode_value(value)
@@ -632,9 +632,9 @@ class KV:
             Unavailable: The cluster did not answer in time.
         """
         group, args = self._group, (distinct(keys), self._ns)
-        found = await group.read(level, timeout, Machine.kv_many, *args)
+        first_read = await group.read(level, timeout, Machine.kv_many, *args)
         _, rows = await group.large.current(
-            found, large_values.all_fitting, timeout, Machine.kv_many, *args
+            first_read, large_values.all_fitting, timeout, Machine.kv_many, *args
         )
         values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
         if type is None:
@@ -674,13 +674,13 @@ class KV:
                 raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}, not {limit!r}")
             check_text(prefix, "a prefix")
             check_text(after)
-            look = Machine.kv_page_reverse if reverse else Machine.kv_page
+            query = Machine.kv_page_reverse if reverse else Machine.kv_page
             args = (prefix, after, self._ns, limit)
-            page = await self._group.read(level, timeout, look, *args)
+            page = await self._group.read(level, timeout, query, *args)
             rows, more, revision = page
             if any(row.value[:1] == MARK for row in rows):
                 (listed, more, revision), rows = await self._group.large.current(
-                    page, lambda page: large_values.fitting(page[0]), timeout, look, *args
+                    page, lambda page: large_values.fitting(page[0]), timeout, query, *args
                 )
                 more = more or len(rows) < len(listed)
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)

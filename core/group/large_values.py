@@ -67,7 +67,7 @@ class UploadTransport(ProposalTransport, Protocol):
     def once(self) -> IdempotentProposer: ...
     def new_id(self) -> int: ...
     async def read(
-        self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
+        self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T: ...
 
 
@@ -298,10 +298,10 @@ class LargeValueTransfer:
         found: T,
         rows_of: Callable[[T], Sequence[KvRecord]],
         timeout: float | None,
-        look: Callable[[Machine, *Ts], T],
+        query: Callable[[Machine, *Ts], T],
         *args: *Ts,
     ) -> tuple[T, Sequence[KvRecord]]:
-        """Load the large values in `found`, the result of `look`. Read again if one is gone.
+        """Load the large values in `found`, the result of `query`. Read again if one is gone.
 
         Returns the last result, and its rows with their values. If the same rows are read twice,
         their chunks are damaged, and they keep their references, which cannot be decoded.
@@ -314,7 +314,7 @@ class LargeValueTransfer:
                     for row in rows
                 ]
             except Collected:
-                found = await self._transport.read("linearizable", left(), look, *args)
+                found = await self._transport.read("linearizable", left(), query, *args)
             before, rows = rows, rows_of(found)
             if rows == before:
                 break
@@ -326,7 +326,7 @@ class LargeValueTransfer:
         return rows[0] if rows else None
 
 
-class LargeOnMember(LargeValueTransfer):
+class HostLargeValues(LargeValueTransfer):
     """The large values of a host."""
 
     def __init__(self, group: Member) -> None:

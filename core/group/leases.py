@@ -242,7 +242,7 @@ class Leases:
         hold = LeaseHold(lease, ttl_s, confirmed_at=sent_at)
         held = Lease(self, hold)
         self._held[lease] = (held, hold)
-        heappush(self._times, (look_at(hold), lease))
+        heappush(self._times, (next_check_at(hold), lease))
         self._counts["granted"] += 1
         self._wake.set()
         if (self._stream is None or self._stream.done()) and not self._stopped:
@@ -340,7 +340,7 @@ class Leases:
         """Resend unanswered keepalives immediately after a leader change."""
         for _, hold in self._held.values():
             hold.tried_at = 0.0
-        self._times = [(look_at(hold), lease) for lease, (_, hold) in self._held.items()]
+        self._times = [(next_check_at(hold), lease) for lease, (_, hold) in self._held.items()]
         heapify(self._times)
         self._wake.set()
 
@@ -405,7 +405,7 @@ class Leases:
                         due.append(hold)
             heappop(times)
         for hold in seen:
-            heappush(times, (look_at(hold), hold.lease))
+            heappush(times, (next_check_at(hold), hold.lease))
         return due
 
     def _ask(self, due: list[LeaseHold], now: float) -> None:
@@ -458,7 +458,7 @@ class Leases:
         }
 
 
-def look_at(hold: LeaseHold) -> float:
+def next_check_at(hold: LeaseHold) -> float:
     """Return when the lease is next due for renewal, or is lost if that is earlier."""
     return min(hold.due_at, hold.valid_until)
 

@@ -33,15 +33,15 @@ class RequestKeeper:
     def start(self) -> None:
         """Start the periodic check."""
         self._since = self._group.clock.monotonic()
-        self._timer = self._group.scheduler.call_later(CHECK_S, self._look)
+        self._timer = self._group.scheduler.call_later(CHECK_S, self._check)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
         self._timer = None
 
-    def _look(self) -> None:
-        self._timer = self._group.scheduler.call_later(CHECK_S, self._look)
+    def _check(self) -> None:
+        self._timer = self._group.scheduler.call_later(CHECK_S, self._check)
         machine, now = self._group.machine, self._group.clock.monotonic()
         generation = machine.request_generation
         if generation != self._generation:

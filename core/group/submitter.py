@@ -74,7 +74,7 @@ class Submitter:
             limits or ProposerLimits(),
             new_session_id,
             open_command,
-            make_waiter=_Nobody,
+            make_waiter=_NullWaiter,
             no_leader_since=clock.monotonic(),
         )
         self._flush_planned = False
@@ -239,7 +239,7 @@ class _Refused:
         self._submitter.on_refused(self._batch, refusal)
 
 
-class _Nobody:
+class _NullWaiter:
     """A dummy waiter for the commands that the proposer creates itself."""
 
     def done(self) -> bool:
@@ -252,4 +252,4 @@ class _Nobody:
         return None
 
 
-_: type[Waiter] = _Nobody
+_: type[Waiter] = _NullWaiter

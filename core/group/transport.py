@@ -70,7 +70,7 @@ class GroupTransport(Protocol):
         self, command: Command, size_bytes: int, timeout: float | None
     ) -> Applied: ...
     async def read(
-        self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
+        self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T: ...
     def watch(
         self, space: Space, prefix: str, namespace: str | None, first: int | None

@@ -367,8 +367,8 @@ def size_bytes(command: Command) -> int:
 def shape(command: Command) -> int:
     """Return a checksum of the operation types and keys, which determine the result's structure."""
     _, _, then, otherwise = command
-    told = [[[part[0], part[2]] for part in parts] for parts in (then, otherwise)]
-    return crc32(codec.dumps(told))
+    outline = [[[part[0], part[2]] for part in parts] for parts in (then, otherwise)]
+    return crc32(codec.dumps(outline))
 
 
 def transaction(ns: str, parts: Sequence[Any]) -> tuple[Command, Sequence[Any], Sequence[Any]]:

@@ -296,7 +296,7 @@ def start_ttls(command: Sequence[Any], now_ms: int) -> Command:
     if op == ops.TXN:
         return (
             *command[:2],
-            *([start_ttls(operation, now_ms) for operation in way] for way in command[2:]),
+            *([start_ttls(operation, now_ms) for operation in branch] for branch in command[2:]),
         )
     if has_ttl(command):
         return (*command[:4], (command[4][0], now_ms), *command[5:])

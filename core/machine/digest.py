@@ -28,26 +28,26 @@ def _head_of(parts: int) -> Callable[..., bytes]:
 class RollingDigest:
     """The digest at the last applied index, and at those before it."""
 
-    __slots__ = ("_kept", "value")
+    __slots__ = ("_recent", "value")
 
     def __init__(self, value: bytes, saved: bytes) -> None:
         self.value = value
         at = range(0, len(saved), DIGEST_BYTES)
         digests = (saved[start : start + DIGEST_BYTES] for start in at)
-        self._kept = deque(digests, maxlen=DIGESTS_KEPT_ENTRIES)
+        self._recent = deque(digests, maxlen=DIGESTS_KEPT_ENTRIES)
 
     def update(self, index: int, term: int, parts: list[bytes]) -> None:
         count = len(parts)
         head = _head_of(count)(self.value, index, term, count, *map(len, parts))
         data = head + b"".join(parts)
         self.value = blake2b(data, digest_size=DIGEST_BYTES).digest()
-        self._kept.append(self.value)
+        self._recent.append(self.value)
 
     def back(self, entries: int) -> bytes | None:
         """The digest that many entries ago, if it is remembered."""
-        if not 0 <= entries < len(self._kept):
+        if not 0 <= entries < len(self._recent):
             return None
-        return self._kept[-1 - entries]
+        return self._recent[-1 - entries]
 
     def encode(self) -> bytes:
-        return b"".join(self._kept)
+        return b"".join(self._recent)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Any, Final
 
-from quorate.core.machine import lease_attachments as attached
+from quorate.core.machine import lease_attachments
 from quorate.core.machine.commands import Ttl
 from quorate.core.machine.compares import holds
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
@@ -233,11 +233,11 @@ class KvSpace:
         if before >= DEADLINE:
             self.expiry.remove(before, stored)
         elif before:
-            self._attachments.detach(before, attached.KEY, stored)
+            self._attachments.detach(before, lease_attachments.KEY, stored)
         if field >= DEADLINE:
             self.expiry.add(field, stored)
         elif field:
-            self._attachments.attach(field, attached.KEY, stored)
+            self._attachments.attach(field, lease_attachments.KEY, stored)
 
     def erase(self, ns: str, key: str, stored: bytes, data: bytes) -> int:
         """Deletes a key that exists and returns the version it had."""

@@ -166,7 +166,7 @@ def holding(line: Iterable[Claimant]) -> Iterator[Claimant]:
 class Queues:
     """All locks, or all elections. `kind` prefixes their events."""
 
-    __slots__ = ("_attachments", "_fx", "_kept", "_kind", "_table", "_thing", "count")
+    __slots__ = ("_attachment_kind", "_attachments", "_cache", "_fx", "_kind", "_table", "count")
 
     def __init__(
         self,
@@ -174,15 +174,15 @@ class Queues:
         attachments: Attachments,
         table: str,
         kind: str,
-        thing: int,
+        attachment_kind: int,
         count: int,
     ) -> None:
         self._fx = fx
         self._attachments = attachments
         self._table = table
         self._kind = kind
-        self._thing = thing
-        self._kept: dict[str, Line] = {}
+        self._attachment_kind = attachment_kind
+        self._cache: dict[str, Line] = {}
         """A cache of long queues, which avoids decoding them for every change."""
         self.count = count
 
@@ -211,7 +211,7 @@ class Queues:
             return LEASE_FULL
         revision = fx.next_revision()
         claimant = Claimant(lease, owner, value)
-        self._attachments.attach(lease, self._thing, name.encode())
+        self._attachments.attach(lease, self._attachment_kind, name.encode())
         if line is None:
             self.count += 1
             self._granted(name, Line(revision, claimant))
@@ -278,7 +278,7 @@ class Queues:
             self._granted(name, line)
             return True
         self._fx.delete(self._table, name.encode())
-        self._kept.pop(name, None)
+        self._cache.pop(name, None)
         self.count -= 1
         return False
 
@@ -292,22 +292,22 @@ class Queues:
     def _detach(self, lease: int, name: str, still: bool) -> None:
         """Detach the lock from the lease, unless another claim `still` uses that lease."""
         if not still:
-            self._attachments.detach(lease, self._thing, name.encode())
+            self._attachments.detach(lease, self._attachment_kind, name.encode())
 
     def _put(self, name: str, line: Line) -> None:
         self._fx.put(self._table, name.encode(), line.encode())
         if len(line) < LINES_KEPT_WAITERS_MIN:
-            self._kept.pop(name, None)
-        elif name not in self._kept:
-            if len(self._kept) >= LINES_KEPT:
-                self._kept.clear()
-            self._kept[name] = line
+            self._cache.pop(name, None)
+        elif name not in self._cache:
+            if len(self._cache) >= LINES_KEPT:
+                self._cache.clear()
+            self._cache[name] = line
 
     # --- reads ------------------------------------------------------------------------------------
 
     def get(self, name: str) -> Line | None:
         """Return the queue. It may be cached, so a caller that changes it must call `_put`."""
-        line = self._kept.get(name)
+        line = self._cache.get(name)
         if line is not None:
             return line
         data = self._fx.get(self._table, name.encode())

@@ -18,8 +18,7 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
-from quorate.core.machine import lease_attachments as attached
-from quorate.core.machine import ops
+from quorate.core.machine import lease_attachments, ops
 from quorate.core.machine.agents.agent_rows import AgentRows
 from quorate.core.machine.agents.bindings import Agents
 from quorate.core.machine.agents.commit import AgentCommit
@@ -47,7 +46,7 @@ from quorate.core.machine.results import (
     SESSION_WINDOW_FULL,
     Result,
 )
-from quorate.core.machine.sessions import Gone, Session, Sessions, when_unknown
+from quorate.core.machine.sessions import ClosedSessionResults, Session, Sessions, when_unknown
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
 from quorate.core.machine.timestamped_records import TimestampedRecords
@@ -112,16 +111,18 @@ class Machine(MachineReads):
         self._kv.large.count = meta.get("large_values", 0)
         self._names = Names(fx, hung, meta.get("names", 0))
         locks = meta.get("locks", 0)
-        self._locks = Queues(fx, hung, LOCKS, "lock", attached.LOCK, locks)
+        self._locks = Queues(fx, hung, LOCKS, "lock", lease_attachments.LOCK, locks)
         elections = meta.get("elections", 0)
-        self._elections = Queues(fx, hung, ELECTIONS, "election", attached.ELECTION, elections)
+        self._elections = Queues(
+            fx, hung, ELECTIONS, "election", lease_attachments.ELECTION, elections
+        )
         self._build_agents(meta)
         on_gone = {
-            attached.KEY: self._kv.on_lease_gone,
-            attached.LOCK: self._locks.on_lease_gone,
-            attached.ELECTION: self._elections.on_lease_gone,
-            attached.NAME: self._names.on_lease_gone,
-            attached.AGENT_OWNER: self._agent_deaths.on_lease_gone,
+            lease_attachments.KEY: self._kv.on_lease_gone,
+            lease_attachments.LOCK: self._locks.on_lease_gone,
+            lease_attachments.ELECTION: self._elections.on_lease_gone,
+            lease_attachments.NAME: self._names.on_lease_gone,
+            lease_attachments.AGENT_OWNER: self._agent_deaths.on_lease_gone,
         }
         self._leases = Leases(fx, hung, on_gone, meta.get("leases", 0))
         self._sessions = Sessions(store, meta.get("use_ordinal", 0), meta.get("horizon", 0))
@@ -296,7 +297,7 @@ class Machine(MachineReads):
         fx = self._fx
         carried_bytes, fx.carried_bytes = fx.carried_bytes, 0
         if carried_bytes == CLOSED:
-            return Gone()
+            return ClosedSessionResults()
         session.carry(sequence, carried_bytes)
         return session.results
 
@@ -309,7 +310,7 @@ class Machine(MachineReads):
             session.results[sequence] = SESSION_WINDOW_FULL
             return SESSION_WINDOW_FULL, session.results
         self._sessions.close(session.id)
-        return SESSION_EXPIRED, Gone()
+        return SESSION_EXPIRED, ClosedSessionResults()
 
     def _close_entry(self, index: int, term: int, applied: Applied) -> None:
         fx = self._fx

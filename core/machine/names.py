@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from quorate.core import codec
-from quorate.core.machine import lease_attachments as attached
+from quorate.core.machine import lease_attachments
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS
 from quorate.core.machine.name_index import NameIndex
@@ -55,7 +55,9 @@ class Names:
                 return LEASE_FULL
         revision = fx.next_revision()
         key = name.encode()
-        self._attachments.move(0 if present is None else present.lease, lease, attached.NAME, key)
+        self._attachments.move(
+            0 if present is None else present.lease, lease, lease_attachments.NAME, key
+        )
         registration = Registration(name, revision, revision, value, meta, lease)
         self._put(registration)
         fx.event("name.registered", name, value, revision, lease, meta)
@@ -76,7 +78,7 @@ class Names:
             return failed("stale_epoch", self._answer(present))
         revision = fx.next_revision()
         if present.lease:
-            self._attachments.detach(present.lease, attached.NAME, name.encode())
+            self._attachments.detach(present.lease, lease_attachments.NAME, name.encode())
         self._erase(present)
         return [revision, present.epoch]
 

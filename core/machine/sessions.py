@@ -89,7 +89,7 @@ class Session:
         return header + codec.dumps([self.results, self.carried])
 
 
-class Gone(dict[int, Result]):
+class ClosedSessionResults(dict[int, Result]):
     """The results of a closed session, which reject the rest of its batch."""
 
     def get(self, key: int, default: object = None, /) -> Result:  # pyright: ignore[reportIncompatibleMethodOverride]

@@ -144,6 +144,7 @@ class RaftDriver:
             self._hooks.on_malformed(peer, error)
         except Exception as error:  # a local bug, not the peer's fault
             self._fail(error)
+        # Most acknowledgements commit nothing, and a turn for each would slow large groups.
         if kind != "append_ack" or self.engine.has_work_for(peer):
             self.wake()
 

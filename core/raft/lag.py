@@ -166,7 +166,9 @@ class LagMonitor:
     def _note_commit(self, commit: _Sample) -> None:
         """Estimate how long the majority needs for an entry."""
         self._commits.append(commit)
-        recent = sorted(one.commit_s for one in self._commits if one.since > self._time - RECENT_S)
+        recent = sorted(
+            sample.commit_s for sample in self._commits if sample.since > self._time - RECENT_S
+        )
         # The worst is omitted, because a single slow commit may have waited for an election.
         self._majority_s = max([commit.commit_s, *recent[:-1]])
 

@@ -46,9 +46,9 @@ class SnapshotSender:
         """Start transfers for followers that need one, and send the chunks that fit the window."""
         if not self._engine.is_leader:
             return
-        wanting = self._engine.leadership.wants_snapshot()
-        if wanting:
-            self._start(wanting, now)
+        peers = self._engine.leadership.wants_snapshot()
+        if peers:
+            self._start(peers, now)
         for peer, progress in self._engine.leadership.progress.items():
             if progress.mode is Mode.SNAPSHOT and progress.connected:
                 self._pump_to(peer, progress, now)

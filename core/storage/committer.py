@@ -15,7 +15,7 @@ import lmdb
 
 from quorate.core import platform
 from quorate.core.storage.faults import StorageFaults
-from quorate.core.storage.io_thread import JobThread
+from quorate.core.storage.io_thread import IoThread
 from quorate.core.storage.lmdb_errors import reason_of
 
 Transaction: TypeAlias = "lmdb.Transaction[bytes]"
@@ -33,7 +33,7 @@ class Committer:
         self._folder = folder
         self._faults = faults
         self._open: Transaction | None = None
-        self.thread = JobThread(f"storage {folder.name}", self._do, self._at_end)
+        self.thread = IoThread(f"storage {folder.name}", self._do, self._at_end)
 
     def begin(self, reply: Reply) -> None:
         """Begin a transaction. None may be open."""

@@ -18,7 +18,7 @@ Post = Callable[[Callable[[], object]], object]
 """
 
 
-class Answers:
+class Completions:
     """A queue of callbacks. Without an event loop, `post` is None and only `wait` and `take` run
     them.
     """

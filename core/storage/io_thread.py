@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 J = TypeVar("J")
 
 
-class JobThread(Generic[J]):
+class IoThread(Generic[J]):
     """Calls `do(job)` for each job, and finally `at_end()`, on its own thread."""
 
     def __init__(

@@ -27,7 +27,7 @@ from quorate.core.errors import (
 )
 from quorate.core.forks import tell_children
 from quorate.core.storage.committer import Committer, Reply, Transaction
-from quorate.core.storage.completions import Answers, Post
+from quorate.core.storage.completions import Completions, Post
 from quorate.core.storage.copier import Copier
 from quorate.core.storage.engine import Done, Record
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
@@ -100,7 +100,7 @@ class LmdbEngine:
         self._writer: LmdbWriter | None = None
         self.refusal: QuorateError | None = None
         self._in_flight: tuple[LmdbWriter, Done] | None = None
-        self._answers = Answers(post)
+        self._answers = Completions(post)
         self._commit_id = 0
         self._watched = False
         self._waiting: list[Callable[[], object]] = []
@@ -161,7 +161,7 @@ class LmdbEngine:
     def poll(self) -> None:
         """Complete a commit that the disk has finished, if there is one.
 
-        A busy owning thread calls this on each turn (see `JobThread.let_start`). It waits briefly
+        A busy owning thread calls this on each turn (see `IoThread.let_start`). It waits briefly
         (`_HAND_OVER_S`) for the storage thread, and never for the disk.
         """
         if not self.is_committing:

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 from quorate.core.errors import InvariantBroken, LimitExceeded, Stopped, StorageFailed, StorageFull
 from quorate.core.forks import tell_children
-from quorate.core.storage.completions import Answers, Post
+from quorate.core.storage.completions import Completions, Post
 from quorate.core.storage.engine import (
     KEY_BYTES_MAX,
     VALUE_BYTES_MAX,
@@ -82,7 +82,7 @@ class RedoEngine:
             **more,
         )
         self.identity = lmdb.identity
-        self._answers = Answers(post)
+        self._answers = Completions(post)
         self._active = Layer(self._tables)
         self._frozen: Layer | None = None
         self._marked = lmdb.store.redo_mark is not None
@@ -312,7 +312,7 @@ class RedoEngine:
         reverse: bool = False,
         limit: int | None = None,
     ) -> list[Record]:
-        layers = [one for one in (self._frozen, self._active) if one and one.records]
+        layers = [layer for layer in (self._frozen, self._active) if layer and layer.records]
         if not layers or table not in self._tables:
             return self.lmdb.scan(table, start, stop, reverse=reverse, limit=limit)
         return scan_layers(self.lmdb, layers, table, (start, stop), reverse=reverse, limit=limit)

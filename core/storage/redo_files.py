@@ -15,7 +15,7 @@ from quorate.core import platform
 from quorate.core.storage.faults import StorageFaults
 from quorate.core.storage.file_errors import damaged, file_error
 from quorate.core.storage.folder import sync_folder
-from quorate.core.storage.io_thread import JobThread
+from quorate.core.storage.io_thread import IoThread
 from quorate.core.storage.permissions import FILE_MODE
 
 NAMES: Final = ("redo.0", "redo.1")
@@ -24,20 +24,20 @@ GROWTH_BYTES: Final = 256 << 10
 
 def read_both(folder: Path) -> list[bytes]:
     """Sync and read both redo files. Raises `CorruptStorage` or `StorageFailed`."""
-    found: list[bytes] = []
+    contents: list[bytes] = []
     for path in (folder / name for name in NAMES):
         try:
             with path.open("rb") as file:
                 # A killed process may have left these records in the page cache only.
                 platform.sync_file(file.fileno())
-                found.append(file.read())
+                contents.append(file.read())
         except FileNotFoundError:
             raise damaged(
                 folder, f"{path.name} is missing, and may have held its newest writes"
             ) from None
         except OSError as error:
             raise file_error(error, path, "reading") from error
-    return found
+    return contents
 
 
 class RedoFiles:
@@ -60,7 +60,7 @@ class RedoFiles:
             self._close_files()
             raise file_error(error, folder, "opening") from error
         self._sizes = [os.fstat(file).st_size for file in self._files]
-        self.thread = JobThread(f"redo {folder.name}", self._write)
+        self.thread = IoThread(f"redo {folder.name}", self._write)
         """Takes jobs of the form (file number, offset, record)."""
 
     def _write(self, job: tuple[int, int, bytes]) -> None:

@@ -43,13 +43,13 @@ def record_of(mark: Mark, writes: list[Any]) -> bytes:
 
 def writes_behind(mark: Mark, files: Iterable[bytes], folder: Path) -> list[list[Any]]:
     """The commits that the store lacks, in order. Raises `CorruptStorage`."""
-    found = dict(record for data in files for record in _whole(data, mark))
-    numbers = range(mark.number + 1, mark.number + 1 + len(found))
-    if missing := [number for number in numbers if number not in found]:
+    records = dict(record for data in files for record in _whole(data, mark))
+    numbers = range(mark.number + 1, mark.number + 1 + len(records))
+    if missing := [number for number in numbers if number not in records]:
         raise damaged(
-            folder, f"its redo files have commit {max(found)}, but commit {missing[0]} is missing"
+            folder, f"its redo files have commit {max(records)}, but commit {missing[0]} is missing"
         )
-    return [codec.loads(found[number]) for number in numbers]
+    return [codec.loads(records[number]) for number in numbers]
 
 
 def _whole(data: bytes, mark: Mark) -> Iterator[tuple[int, bytes]]:

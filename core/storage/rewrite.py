@@ -23,7 +23,7 @@ from typing import Final, Protocol
 
 from quorate.core.errors import Overloaded, QuorateError, Stopped, StorageFailed, StorageFull
 from quorate.core.storage.committer import Committer, Transaction
-from quorate.core.storage.completions import Answers
+from quorate.core.storage.completions import Completions
 from quorate.core.storage.engine import Done
 from quorate.core.storage.file_errors import FULL
 from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree, sync_folder
@@ -79,7 +79,7 @@ class Rewrite:
     Every step goes through `answers`, so a blocking commit of the engine also advances it.
     """
 
-    def __init__(self, engine: RewritableEngine, answers: Answers, done: Done) -> None:
+    def __init__(self, engine: RewritableEngine, answers: Completions, done: Done) -> None:
         self._engine, self._answers, self._done = engine, answers, done
         self.holds = False
         """Whether the engine must hold back new commits until its `release` is called."""

@@ -75,9 +75,9 @@ class StateStore:
         self._clean_records_max = clean_records_max
         self._clean: dict[str, dict[bytes, bytes]] = {name: {} for name in self._names}
         self._running = False
-        self._told: list[Done] = []
+        self._flush_waiters: list[Done] = []
         self._waiting: list[Done] = []
-        self._wanted_again = False
+        self._flush_again = False
         self._failure: Exception | None = None
         self._epoch = 0
         self._counts = {"flushes": 0, "flushed_records": 0, "full": 0}
@@ -206,12 +206,12 @@ class StateStore:
                 self._scheduler.call_soon(partial(done, self._failure))
             return
         if self._running:
-            self._wanted_again = True
+            self._flush_again = True
             if done is not None:
                 self._waiting.append(done)
             return
         if done is not None:
-            self._told.append(done)
+            self._flush_waiters.append(done)
         self._freeze()
         self._running = True
         if self._frozen is None:
@@ -249,9 +249,9 @@ class StateStore:
         self._epoch += 1
         self._running = False
         self._active, self._frozen = Layer(self._names), None
-        told = self._told + self._waiting
-        self._told, self._waiting, self._wanted_again = [], [], False
-        for done in told:
+        waiters = self._flush_waiters + self._waiting
+        self._flush_waiters, self._waiting, self._flush_again = [], [], False
+        for done in waiters:
             done(Stopped("the state was replaced by a snapshot"))
         return old
 
@@ -318,10 +318,10 @@ class StateStore:
             self._counts["full"] += 1
         elif error is not None:
             self._failure = error
-        told, self._told = self._told, []
+        waiters, self._flush_waiters = self._flush_waiters, []
         waiting, self._waiting = self._waiting, []
-        again, self._wanted_again = self._wanted_again, False
-        for done in told:
+        again, self._flush_again = self._flush_again, False
+        for done in waiters:
             done(error)
         if again:
             for done in waiting:

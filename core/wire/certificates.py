@@ -53,7 +53,7 @@ class Certificates:
         self._clock = clock
         self._marks = _marks(files)
         self._loaded = _load(files, None)
-        self._told = ""
+        self._reported = ""
         self._warned_at: float | None = None
         self.renewals = 0
         self.problem = ""
@@ -62,18 +62,18 @@ class Certificates:
     @property
     def client(self) -> ssl.SSLContext:
         """The context for a new outbound connection."""
-        self._look()
+        self._reload_if_changed()
         return self._loaded.client
 
     @property
     def server(self) -> ssl.SSLContext:
         """The context for a new inbound connection."""
-        self._look()
+        self._reload_if_changed()
         return self._loaded.server
 
     # --- renewal ----------------------------------------------------------------------------------
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         marks = _marks(self._files)
         if marks != self._marks:
             self._renew(marks)
@@ -89,7 +89,7 @@ class Certificates:
             return  # still being written; the next check reloads them
         self._marks, self.problem = marks, self._objection(loaded.own)
         if not self.problem:
-            self._loaded, self._told = loaded, ""
+            self._loaded, self._reported = loaded, ""
             self.renewals += 1
             log.info("reloaded the TLS files: %s", self._files.cert)
 
@@ -113,9 +113,9 @@ class Certificates:
         if before:
             self._renew(_marks(self._files))
         else:
-            self._look()
-        if self.problem and self.problem == before and self.problem != self._told:
-            self._told = self.problem
+            self._reload_if_changed()
+        if self.problem and self.problem == before and self.problem != self._reported:
+            self._reported = self.problem
             log.warning(
                 "the changed TLS files are not used, and the old ones stay in use: %s", self.problem
             )

@@ -162,8 +162,8 @@ class Handshake:
     def _transcript(
         self, role: str, dialler: str, acceptor: str, boots: tuple[bytes, bytes]
     ) -> bytes:
-        said = [role, PROTOCOL_VERSION, self.me.cluster_id, dialler, acceptor, *boots]
-        return codec.dumps([*said, self._sequence, *self._nonces, *self._abouts()])
+        fields = [role, PROTOCOL_VERSION, self.me.cluster_id, dialler, acceptor, *boots]
+        return codec.dumps([*fields, self._sequence, *self._nonces, *self._abouts()])
 
     def _abouts(self) -> list[dict[str, str | int]]:
         """Return both `about` maps, the dialler's first, or none if the peer sent none."""

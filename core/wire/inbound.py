@@ -83,7 +83,7 @@ class Peer:
         return self.split_ticks == duplicate_ids.SPLIT_TICKS
 
 
-class Reception:
+class InboundConnections:
     """Manages the inbound connections of a mesh."""
 
     def __init__(self, shared: MeshState, hooks: Hooks, peers: dict[str, Peer]) -> None:

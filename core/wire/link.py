@@ -20,7 +20,7 @@ from quorate.core.wire import outbound
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, AuthenticatedPeer, Code, Dialler, Refusal
 from quorate.core.wire.limits import SOCKET_BYTES, Lane
-from quorate.core.wire.liveness import Reach
+from quorate.core.wire.liveness import PeerLiveness
 from quorate.core.wire.mesh_state import MeshState, write_if_open
 from quorate.core.wire.outbound import OutboundConnection
 from quorate.core.wire.pacer import Pacer
@@ -57,7 +57,7 @@ class Link:
         self.peer = peer
         self.address = address
         """The address for the next connection attempt."""
-        self.reach = Reach()
+        self.reach = PeerLiveness()
         self.problem = ""
         self.peer_boot = b""
         self.up = False

@@ -12,7 +12,7 @@ from typing import Final
 PENDING_PINGS_MAX: Final = 16
 
 
-class Reach:
+class PeerLiveness:
     """The measurements of one peer; all times are monotonic seconds."""
 
     def __init__(self) -> None:

@@ -19,7 +19,7 @@ from quorate.core.wire.accept import Listener, bind
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import BOOT_BYTES, ID_CHARS_MAX, Code, LocalIdentity, Refusal
-from quorate.core.wire.inbound import Hooks, Peer, Reception
+from quorate.core.wire.inbound import Hooks, InboundConnections, Peer
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.link import Link
 from quorate.core.wire.mesh_state import MeshState
@@ -83,8 +83,8 @@ class Mesh:
         self._listen = listen
         if listen is not None:
             addresses.parse(listen)
-        self._wanted = {peer: _checked_address(peer, at) for peer, at in peers.items()}
-        self._wanted.pop(host_id, None)
+        self._pending_peers = {peer: _checked_address(peer, at) for peer, at in peers.items()}
+        self._pending_peers.pop(host_id, None)
         self._overrides = {
             peer: _checked_address(peer, at) for peer, at in (dial_overrides or {}).items()
         }
@@ -111,7 +111,7 @@ class Mesh:
         self._ticker: asyncio.TimerHandle | None = None
         self._closing: set[asyncio.Task[None]] = set()
         self._shared: MeshState | None = None
-        self._reception: Reception | None = None
+        self._reception: InboundConnections | None = None
         self._closed = False
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -138,15 +138,15 @@ class Mesh:
             if tls
             else None,
         )
-        reception = Reception(shared, self._hooks, self._peers)
+        reception = InboundConnections(shared, self._hooks, self._peers)
         if self._listen is not None:
             sock = await bind(loop, self._listen, tls=tls is not None)
             name = sock.getsockname()
             self._address = addresses.join(name[0], name[1])
             self._listener = Listener(sock, shared, reception.make_inbound)
         self._shared, self._reception = shared, reception
-        wanted, self._wanted = self._wanted, {}
-        for peer, at in wanted.items():
+        peers, self._pending_peers = self._pending_peers, {}
+        for peer, at in peers.items():
             self.add_peer(peer, at)
         self._ticker = loop.call_later(self._limits.ping_interval_s, self._on_tick)
 
@@ -183,7 +183,7 @@ class Mesh:
     def peers(self) -> dict[str, str]:
         """Known peers and their addresses, without overrides."""
         known = {peer: state.address for peer, state in self._peers.items()}
-        return {**self._wanted, **known}
+        return {**self._pending_peers, **known}
 
     def add_peer(self, peer: str, address: str) -> None:
         """Add a peer, dial it and accept its connections. For a known peer, update the address."""
@@ -191,7 +191,7 @@ class Mesh:
         if peer == self.host_id or self._closed:
             return
         if self._shared is None or self._reception is None:
-            self._wanted[peer] = address
+            self._pending_peers[peer] = address
             return
         state = self._peers.get(peer)
         if state is not None:
@@ -215,7 +215,7 @@ class Mesh:
 
     def drop_peer(self, peer: str) -> None:
         """Remove a peer if it is known, close both directions and refuse it from now on."""
-        self._wanted.pop(peer, None)
+        self._pending_peers.pop(peer, None)
         state = self._peers.pop(peer, None)
         link = self._links.pop(peer, None)
         if state is None or link is None or self._shared is None:
@@ -368,8 +368,8 @@ class Mesh:
 
     def certificates(self) -> dict[str, Any] | None:
         """Return `Certificates.status` for this host's TLS files, or None without TLS."""
-        found = None if self._shared is None else self._shared.certificates
-        return None if found is None else found.status()
+        certificates = None if self._shared is None else self._shared.certificates
+        return None if certificates is None else certificates.status()
 
     def _on_tick(self) -> None:
         if self._shared is None or self._reception is None or self._closed:

@@ -27,8 +27,8 @@ def checked(value: object) -> dict[str, str | int]:
     about = dict(cast("Mapping[object, object]", value))
     if len(about) > ENTRIES_MAX:
         raise ValueError(f"'about' has more than {ENTRIES_MAX} entries")
-    for name, told in about.items():
-        if not _is_text(name) or not (_is_text(told) or _is_count(told)):
+    for name, field in about.items():
+        if not _is_text(name) or not (_is_text(field) or _is_count(field)):
             raise ValueError(
                 f"'about' may hold only strings of up to {TEXT_CHARS_MAX} characters and integers "
                 "of 64 bits"

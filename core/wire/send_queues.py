@@ -31,7 +31,7 @@ _URGENT_ONLY: Final = (int(Lane.URGENT),)
 _MESSAGE: Final = int(Kind.MESSAGE)
 
 
-class _Long:
+class _ChunkedMessage:
     """A message being sent in chunks. `at` is the offset of the next chunk."""
 
     __slots__ = ("at", "message_id", "payload")
@@ -49,7 +49,7 @@ class Lanes:
         self._limits = limits
         self._chunk_bytes = limits.chunk_bytes
         self._max = tuple(limits.queue_bytes_max(lane) for lane in Lane)
-        self._queues = tuple(deque[bytes | _Long]() for _ in Lane)
+        self._queues = tuple(deque[bytes | _ChunkedMessage]() for _ in Lane)
         self._order = _ORDER_AFTER[Lane.UPDATES]
         self._control: deque[bytes] = deque()
         self._next_id = 0
@@ -77,7 +77,7 @@ class Lanes:
                     f"({self._limits.message_bytes_max}): send it in parts"
                 )
             self._next_id = (self._next_id + 1) & 0xFFFFFFFF
-            self._queues[lane].append(_Long(self._next_id, payload))
+            self._queues[lane].append(_ChunkedMessage(self._next_id, payload))
             self._long_messages[lane] += 1
         else:
             self._queues[lane].append(HEADER.pack(size + 1, _MESSAGE) + payload)
@@ -129,7 +129,7 @@ class Lanes:
                     size = len(head) - HEADER_BYTES + OVERHEAD_BYTES
                     frames.append(head)
                 else:
-                    assert isinstance(head, _Long)
+                    assert isinstance(head, _ChunkedMessage)
                     piece = self._piece(head)
                     size = len(piece) - HEADER_BYTES - 5
                     frames.append(piece)
@@ -160,7 +160,7 @@ class Lanes:
         self._control.clear()
         self.has_frames = False
 
-    def _piece(self, long: _Long) -> bytes:
+    def _piece(self, long: _ChunkedMessage) -> bytes:
         start = long.at
         long.at = end = min(start + self._chunk_bytes, len(long.payload))
         piece = memoryview(long.payload)[start:end]

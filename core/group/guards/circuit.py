@@ -56,7 +56,7 @@ class Circuit(GuardState):
         """The lease of the rest period, and when this process first saw it."""
         self._notification = NOTHING
         self._notified_at = 0.0
-        self._telling = False
+        self._sending = False
         self._deletions = 0
         """The number of `delete` calls in progress. No outcome is written meanwhile."""
         self._streak = 0
@@ -158,7 +158,7 @@ class Circuit(GuardState):
         """Record a call's outcome. `failure` is the reason, or None for a success."""
         if passage.spell != self._spell:
             return
-        if self._notification == NOTHING and not self._telling:
+        if self._notification == NOTHING and not self._sending:
             self._streak = self._shared()[0]
         if failure is not None:
             self._streak, self._reason = self._streak + 1, failure
@@ -202,7 +202,7 @@ class Circuit(GuardState):
         self._begin()
 
     async def _run(self) -> None:
-        while self._notification != NOTHING or self._untold or self._own is not None:
+        while self._notification != NOTHING or self._unsent or self._own is not None:
             try:
                 self._see(await self._read())
                 if self._deletions:
@@ -223,7 +223,7 @@ class Circuit(GuardState):
                 await asyncio.sleep(AGAIN_S)
 
     async def _hand_in(self) -> None:
-        notification, self._notification, self._telling, done = (
+        notification, self._notification, self._sending, done = (
             self._notification,
             NOTHING,
             True,
@@ -236,7 +236,7 @@ class Circuit(GuardState):
             done = done or (error.outcome == "unknown" and not notification.verdict)
             raise
         finally:
-            self._telling, later = False, self._notification
+            self._sending, later = False, self._notification
             if not done and not later.verdict:
                 failures = later.failures + (0 if later.success else notification.failures)
                 self._notification = Notification(

@@ -32,7 +32,7 @@ class GuardState(ABC):
         self.task: asyncio.Task[None] | None = None
         self.over = False
         self._named: Options = {}
-        self._untold: Options = {}
+        self._unsent: Options = {}
         """Options that were set in this process and that the group may not have yet."""
 
     @property
@@ -50,22 +50,22 @@ class GuardState(ABC):
         if options.items() <= self._named.items():
             return False
         self._named |= options
-        self._untold = self._untold | options
+        self._unsent = self._unsent | options
         return True
 
-    def forget_told(self) -> None:
+    def resend_options(self) -> None:
         """Send the options again at the next use."""
-        self._untold = dict(self._named)
+        self._unsent = dict(self._named)
 
     async def delete(self, timeout: float | None) -> bool:
         """Delete the guard's rows and this process's options. Return whether it had rows."""
-        named, untold = self._named, self._untold
+        named, unsent = self._named, self._unsent
         if not self._has_waiters:
-            self._named, self._untold = {}, {}  # first, so that the task does not write them again
+            self._named, self._unsent = {}, {}  # first, so that the task does not write them again
         try:
             return await self.rows.delete_all(timeout)
         except BaseException:
-            self._named, self._untold = named | self._named, untold | self._untold
+            self._named, self._unsent = named | self._named, unsent | self._unsent
             raise
 
     @property
@@ -76,20 +76,20 @@ class GuardState(ABC):
     def _options(self, found: dict[str, Row]) -> Options:
         # A guard that another process has deleted is created again with this one's options.
         kept: Options = found[OPTIONS].fields[0] if OPTIONS in found else self._named
-        return kept | self._untold
+        return kept | self._unsent
 
     async def _read(self) -> dict[str, Row]:
         """Read the current rows, after writing any options that were set in this process."""
         while True:
             found = await self.rows.read()
             await self._deadlines.refresh()
-            row, wanted, untold = found.get(OPTIONS), self._options(found), self._untold
+            row, wanted, unsent = found.get(OPTIONS), self._options(found), self._unsent
             if wanted == ({} if row is None else row.fields[0]):
-                self._untold = {}
+                self._unsent = {}
                 return found
             put, same = self.rows.put(OPTIONS, wanted), self.rows.same(OPTIONS, row)
-            if await self.rows.write(put, given=[same]) and self._untold is untold:
-                self._untold = {}
+            if await self.rows.write(put, given=[same]) and self._unsent is unsent:
+                self._unsent = {}
 
     def _begin(self) -> None:
         if (self.task is None or self.task.done()) and not self.over:

@@ -67,7 +67,7 @@ class Guards:
     def on_new_group(self) -> None:
         """The cluster was restored or wiped, and may lack the options of the guards in use."""
         for guard_state in (*self._local_quotas.values(), *self._circuits.values()):
-            guard_state.forget_told()
+            guard_state.resend_options()
 
     def _check(self) -> None:
         self.transport.own_loop.check()

@@ -257,7 +257,7 @@ class LocalQuota(GuardState):
             await self._write(f"{self._transport.new_id():x}", debt, 0.0)
             self._debt = max(0, self._debt - debt)  # `delete` may have cleared it
 
-    async def _look(self, part: str) -> int:
+    async def _read_room(self, part: str) -> int:
         """Return the amount available to this row, and reject callers over the whole limit."""
         found = await self._read()
         options = self._options(found)
@@ -280,7 +280,7 @@ class LocalQuota(GuardState):
     async def _fetch(self) -> None:
         """Make one attempt to get a slice."""
         part = f"{self._transport.new_id():x}"
-        room = await self._look(part)
+        room = await self._read_room(part)
         self._refuse_beyond(room)
         if (first := self._serve()) is None:
             return
@@ -301,7 +301,7 @@ class LocalQuota(GuardState):
             await self.rows.write(self.rows.put(part, size, 0, lease=place.id))
             self._record(None)
             while True:
-                room, first = await self._look(part), self._serve()
+                room, first = await self._read_room(part), self._serve()
                 if first is None or first > size or not self._ledger.has(part):
                     return
                 if room >= first:
@@ -325,7 +325,7 @@ class LocalQuota(GuardState):
             raise
         room = 0
         try:
-            room = await self._look(part)
+            room = await self._read_room(part)
         finally:
             self._shrink(own, max(0, min(size, room)))
         self._trip_s = min(self._now() - began, self._transport.seconds(None))

@@ -59,10 +59,10 @@ class Agents:
         if present is not None and policy != "replace":
             if policy == "fail":
                 return failed("name_taken", answer(fx, present))
-            found = self._owners.add(present, owners)
-            if not isinstance(found, AgentRecord):
-                return found
-            return [fx.revision, "existing", answer(fx, found)]
+            updated = self._owners.add(present, owners)
+            if not isinstance(updated, AgentRecord):
+                return updated
+            return [fx.revision, "existing", answer(fx, updated)]
         if lease and self._attachments.lease(lease) is None:
             return LEASE_EXPIRED
         if owners:

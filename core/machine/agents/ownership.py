@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine import lease_attachments as attached
+from quorate.core.machine import lease_attachments
 from quorate.core.machine.agents.agent_rows import (
     CHILD,
     DOWN,
@@ -133,12 +133,12 @@ class AgentOwners:
         if owner.startswith(AGENT_PREFIX):
             self._rows.add(self._rows.life_of(owner[_SKIP:]), CHILD, name, number(life))
         else:
-            self._attachments.attach(int(owner[_SKIP:]), attached.AGENT_OWNER, name)
+            self._attachments.attach(int(owner[_SKIP:]), lease_attachments.AGENT_OWNER, name)
 
     def untie(self, owner: str, name: bytes) -> None:
         """Remove the owner's row for the agent, if the owner still exists."""
         if not owner.startswith(AGENT_PREFIX):
-            self._attachments.detach(int(owner[_SKIP:]), attached.AGENT_OWNER, name)
+            self._attachments.detach(int(owner[_SKIP:]), lease_attachments.AGENT_OWNER, name)
             return
         life = self._rows.life_of(owner[_SKIP:])
         if life:
@@ -149,7 +149,9 @@ class AgentOwners:
         low = after.encode()
         if not owner.startswith(AGENT_PREFIX):
             lease = int(owner[_SKIP:])
-            attachments = self._attachments.attached_of(lease, attached.AGENT_OWNER, low, limit)
+            attachments = self._attachments.attached_of(
+                lease, lease_attachments.AGENT_OWNER, low, limit
+            )
             return [name.decode() for name in attachments]
         life = self._rows.life_of(owner[_SKIP:])
         if not life:

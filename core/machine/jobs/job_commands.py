@@ -125,9 +125,9 @@ def cancel(queue: str, now_ms: int, id_: str) -> Command:
     return (ops.JOB_CANCEL, queue, now_ms, id_)
 
 
-def set_rules(queue: str, given: dict[str, Any]) -> Command:
+def set_rules(queue: str, options: dict[str, Any]) -> Command:
     """Change the given options of a queue. See `Rules.updated`."""
-    return (ops.JOBS_RULES, queue, given)
+    return (ops.JOBS_RULES, queue, options)
 
 
 def purge(
@@ -176,10 +176,10 @@ def check_carried(carried: Any) -> None:
     octets("trace context", codec.dumps(carried), limits.JOB_CARRIED_BYTES_MAX)
 
 
-def check_rules(given: Any) -> None:
-    if type(given) is not dict:
+def check_rules(options: Any) -> None:
+    if type(options) is not dict:
         raise UsageError("the options of a queue must be a dict")
-    for name, value in cast("dict[Any, Any]", given).items():
+    for name, value in cast("dict[Any, Any]", options).items():
         if name in ("tries", "jobs_max", "key_limit"):
             integer(name, value, int(name != "key_limit"), limits.JOB_TRIES_OR_JOBS_MAX)
         elif name in ("delay_s", "delay_max_s", "ttl_s"):
@@ -261,19 +261,19 @@ def _exchange(command: Sequence[Any]) -> None:
     check_queue(queue)
     _time(now_ms)
     size_bytes = 0
-    for id_, token, verb, said in _list("reports", reports):
+    for id_, token, verb, payload in _list("reports", reports):
         if type(id_) is not str or not id_.isascii() or not 0 < len(id_) <= _ID_BYTES_MAX:
             check_id(id_)
         if type(token) is not int:
             integer("token", token)
         if verb in RESULTS:
-            if type(said) is not bytes or len(said) > _VALUE_BYTES_MAX:
-                octets("result", said, _VALUE_BYTES_MAX)
-            size_bytes += len(said)
+            if type(payload) is not bytes or len(payload) > _VALUE_BYTES_MAX:
+                octets("result", payload, _VALUE_BYTES_MAX)
+            size_bytes += len(payload)
         elif verb in _REASON_VERBS:
-            text("reason", said, _VALUE_BYTES_MAX, 0)
+            text("reason", payload, _VALUE_BYTES_MAX, 0)
         elif verb == "release":
-            _seconds("the delay", said or 0)
+            _seconds("the delay", payload or 0)
         elif verb != "extend":
             raise UsageError(f"{verb!r:.60} is not a report on a job")
     _total(size_bytes)
@@ -312,9 +312,9 @@ def _cancel(command: Sequence[Any]) -> None:
 
 
 def _rules(command: Sequence[Any]) -> None:
-    _, _, queue, given = command
+    _, _, queue, options = command
     check_queue(queue)
-    check_rules(given)
+    check_rules(options)
 
 
 def _purge(command: Sequence[Any]) -> None:

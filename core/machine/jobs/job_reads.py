@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quorate.core.machine.jobs import job_rows as records
+from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules, unset_options
@@ -26,44 +26,44 @@ class JobReads:
     def get(self, queue: str, id_: str) -> tuple[JobRow, bytes] | None:
         """Return a job with its encoded value, which is its result once it is done."""
         table = self._table
-        if found := table.recent.get((queue, id_)):
-            row, value = found
+        if cached := table.recent.get((queue, id_)):
+            row, value = cached
             # Callers get their own copy of whatever they could change.
             if value is not None and row.carried is None and not row.errors:
                 return row, value
         job = f"{queue}*{id_}".encode()
-        record = self._store.get(JOBS, records.RECORD + job)
+        record = self._store.get(JOBS, job_rows.RECORD + job)
         if record is None:
             row = table.old.row(queue, id_) if table.old.may_remain else None
             return None if row is None else (row, table.old.value(queue, id_))
-        value = records.inline_value(record)
+        value = job_rows.inline_value(record)
         if value is None:
-            value = self._store.get(JOBS, records.VALUE + job) or b""
-        return records.decode(record), value
+            value = self._store.get(JOBS, job_rows.VALUE + job) or b""
+        return job_rows.decode(record), value
 
     def row(self, queue: str, id_: str) -> JobRow | None:
-        record = self._store.get(JOBS, records.RECORD + f"{queue}*{id_}".encode())
+        record = self._store.get(JOBS, job_rows.RECORD + f"{queue}*{id_}".encode())
         if record is not None:
-            return records.decode(record)
+            return job_rows.decode(record)
         old = self._table.old
         return old.row(queue, id_) if old.may_remain else None
 
     def rows(self, queue: str, after: str, limit: int) -> list[tuple[str, JobRow]]:
         """Return up to `limit` jobs with IDs after `after`, in the order of their IDs."""
-        prefix, old = records.RECORD + f"{queue}*".encode(), self._table.old
+        prefix, old = job_rows.RECORD + f"{queue}*".encode(), self._table.old
         start = prefix + after.encode() + b"\0"
         page = self._store.scan(JOBS, start, prefix_stop(prefix), limit=limit)
-        found = [(key[len(prefix) :].decode(), records.decode(record)) for key, record in page]
+        jobs = [(key[len(prefix) :].decode(), job_rows.decode(record)) for key, record in page]
         if old.may_remain:
-            found = sorted(found + old.rows(queue, after, limit), key=lambda job: job[0])[:limit]
-        return found
+            jobs = sorted(jobs + old.rows(queue, after, limit), key=lambda job: job[0])[:limit]
+        return jobs
 
     def rules(self, queue: str) -> Rules:
         return self._table.queue(queue).rules
 
-    def unset(self, queue: str, given: dict[str, Any]) -> dict[str, Any]:
+    def unset(self, queue: str, options: dict[str, Any]) -> dict[str, Any]:
         """Return those of the given options that nobody has set since the queue was deleted."""
-        return unset_options(given, self._table.queue(queue).named)
+        return unset_options(options, self._table.queue(queue).named)
 
     def purge_start(self, queue: str) -> Cursor:
         """Return the cursor of a purge of the current jobs. It is empty during the migration."""
@@ -95,8 +95,8 @@ class JobReads:
         """
         name, state = f"{queue}*".encode() + bytes((stage,)), self._table.queue(queue)
         for priority in (bytes((at,)) for at in range(len(PRIORITIES))):
-            for digest in self._suffixes(records.RING + name + priority):
-                line = records.READY + name + digest + priority
+            for digest in self._suffixes(job_rows.RING + name + priority):
+                line = job_rows.READY + name + digest + priority
                 holder = state.group(state.stages[stage], digest).holder
                 yield from map(bytes.decode, [holder] if holder else self._suffixes(line))
 
@@ -115,8 +115,8 @@ class JobReads:
         """Return up to `limit` names of the queues in use, continuing after the name `after`."""
         table = self._table
         table.save()
-        start = records.QUEUE + f"{after}*\0".encode() if after else b""
-        names = [key[1:-1].decode() for key in table.index.keys(records.QUEUE, start, limit)]
+        start = job_rows.QUEUE + f"{after}*\0".encode() if after else b""
+        names = [key[1:-1].decode() for key in table.index.keys(job_rows.QUEUE, start, limit)]
         if table.old.may_remain:  # there are at most 2,000 old queues, in another order
             old = [name for name in table.old.queues() if not after or f"{name}*" > f"{after}*"]
             names = sorted({*names, *old}, key=lambda name: f"{name}*")[:limit]
@@ -128,13 +128,13 @@ class JobReads:
         The wait is None if there is nothing to take, and 0 if the waiter should take now. Otherwise
         it should take as `OVERDUE` if the mark is still the same after that many seconds.
         """
-        found = self._table.queue(queue).stages.get(stage)
-        return (None, 0) if found is None else found.turn_of(waiter)
+        state = self._table.queue(queue).stages.get(stage)
+        return (None, 0) if state is None else state.turn_of(waiter)
 
     def waiters(self, queue: str, stage: int) -> Mapping[int, Waiter]:
         """Return a stage's waiting list. The mapping changes as entries are applied."""
-        found = self._table.queue(queue).stages.get(stage)
-        return {} if found is None else found.waiters
+        state = self._table.queue(queue).stages.get(stage)
+        return {} if state is None else state.waiters
 
     def takes(self) -> Mapping[tuple[str, str], JobRow]:
         """Return the running jobs by queue and ID. The mapping changes as entries are applied."""

@@ -62,11 +62,11 @@ class Rules(NamedTuple):
     key_limit: int = 0  # tidy-ok: the name of the public option
     """How many jobs with the same key may run at once in each stage. 0: any number."""
 
-    def updated(self, given: dict[str, Any]) -> Rules:
+    def updated(self, options: dict[str, Any]) -> Rules:
         """Return the rules with the given options. A new policy replaces all of the old one."""
-        on = "" if "tries" in given else self.on
-        stages_on = () if "stages" in given and self.stages_on else self.stages_on
-        return self._replace(on=on, stages_on=stages_on)._replace(**given)
+        on = "" if "tries" in options else self.on
+        stages_on = () if "stages" in options and self.stages_on else self.stages_on
+        return self._replace(on=on, stages_on=stages_on)._replace(**options)
 
     def of_stage(self, stage: int) -> Rules:
         """Return the rules with the retry policy of this stage of a pipeline."""
@@ -79,9 +79,9 @@ class Rules(NamedTuple):
 _PART_OF: Final = {"delay_s": "tries", "delay_max_s": "tries", "on": "tries", "stages_on": "stages"}
 
 
-def unset_options(given: dict[str, Any], named: Container[str]) -> dict[str, Any]:
+def unset_options(options: dict[str, Any], named: Container[str]) -> dict[str, Any]:
     """Return the given options that are not among those `named`. A policy counts as one option."""
-    return {name: one for name, one in given.items() if _PART_OF.get(name, name) not in named}
+    return {name: value for name, value in options.items() if _PART_OF.get(name, name) not in named}
 
 
 class JobRow(NamedTuple):
@@ -165,18 +165,18 @@ class JobRow(NamedTuple):
             return False
         return self.status == "running" or (verb == "finish" and token not in self.accepted)
 
-    def reported(self, verb: str, said: Any, rules: Rules, now_ms: int) -> JobRow:
+    def reported(self, verb: str, payload: Any, rules: Rules, now_ms: int) -> JobRow:
         """Return the job after a report that it `accepts`. `rules` are those of its stage."""
         if verb in RESULTS:
             return self.finished(rules, now_ms)
         if verb == "extend":
             return self._replace(renewed_ms=now_ms, is_unconfirmed=False)
         if verb == "release":
-            row = self.delayed(said or 0, now_ms)
-            return row if said is None or self.is_unconfirmed else row._replace(expires_ms=0)
+            row = self.delayed(payload or 0, now_ms)
+            return row if payload is None or self.is_unconfirmed else row._replace(expires_ms=0)
         if verb == "decline":
-            return self.declined(said, now_ms)
-        return self.failed(said, rules if verb == "fail" else rules._replace(tries=0), now_ms)
+            return self.declined(payload, now_ms)
+        return self.failed(payload, rules if verb == "fail" else rules._replace(tries=0), now_ms)
 
     def missed(self, rules: Rules, now_ms: int) -> JobRow:
         """Return the job as failed because of its deadline. It is kept as long as a result."""

@@ -40,7 +40,7 @@ from quorate.core.machine.jobs.job_rows import (
     unset_options,
 )
 from quorate.core.machine.jobs.queue import Queue, Waiter
-from quorate.core.machine.jobs.table import Found, JobTable, refundable_prefix
+from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_prefix
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
@@ -81,7 +81,7 @@ class Jobs:
             compares = command[2]
             if compares and compares[0][0] in namespaces and old.is_frozen:
                 return JOBS_MOVED
-            if all(one[0] != ops.JOB_FINISH for one in (*command[3], *command[4])):
+            if all(operation[0] != ops.JOB_FINISH for operation in (*command[3], *command[4])):
                 return run(command)
             if self._table.version() < FINISH_JOB_VERSION:
                 return MALFORMED  # as the members of earlier releases answer
@@ -107,7 +107,7 @@ class Jobs:
             stage = queue.stage(0)
             for waiter_id, waiter in stage.waiters.items():
                 if waiter.revision == row.token and list(waiter.offered) == [id_]:
-                    rest = waiter._replace(asked=waiter.wanted, revision=revision, offered=())
+                    rest = waiter._replace(asked=waiter.unfilled, revision=revision, offered=())
                     stage.wait(waiter_id, rest)
                     break
         table.end()
@@ -121,6 +121,7 @@ class Jobs:
         if declared:
             self._restore(queue, declared)
         room = queue.rules.jobs_max - queue.depth - queue.failed
+        # `at_us` orders the jobs, so it must increase even if the senders' clocks differ.
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
         idle = self._idle_workers(queue)
@@ -165,7 +166,7 @@ class Jobs:
         if not stage or stage.available or queue.rules.of_stage(0).tries < OFFER_TRIES_MIN:
             return
         for id_, waiter in list(stage.waiters.items()):
-            if not waiter.wanted:
+            if not waiter.unfilled:
                 if (queue.name, waiter.offered[0]) not in self._table.running:  # it has died
                     del stage.waiters[id_]
             elif waiter.host and not waiter.offered:
@@ -206,17 +207,16 @@ class Jobs:
     def _report(self, queue: Queue, reports: Sequence[Report], now_ms: int) -> list[int]:
         """Apply reports, and return the positions of those that came too late."""
         table, rules, revision, lost = self._table, queue.rules, self._fx.revision, list[int]()
-        for position, (id_, token, verb, said) in enumerate(reports):
-            found = table.find(queue, id_)
-            if found is not None and (row := found[0]).accepts(token, verb):
-                own = rules.of_stage(row.stage) if rules.stages else rules
-                new = row.reported(verb, said, own, now_ms).at(revision)
+        for position, (id_, token, verb, payload) in enumerate(reports):
+            job = table.find(queue, id_)
+            if job is not None and (row := job[0]).accepts(token, verb):
+                stage_rules = rules.of_stage(row.stage) if rules.stages else rules
+                new = row.reported(verb, payload, stage_rules, now_ms).at(revision)
                 if new.status in ("waiting", "failed"):  # the taker had the job: refund nothing
                     new = new._replace(taker=0)
-                table.write(queue, id_, found, new, said if verb in RESULTS else None)
-            elif verb == "extend" or (
-                verb in RESULTS and not (found and token in found[0].accepted)
-            ):
+                table.write(queue, id_, job, new, payload if verb in RESULTS else None)
+            # A result that was accepted before is a retry, so it is not reported as lost.
+            elif verb == "extend" or (verb in RESULTS and not (job and token in job[0].accepted)):
                 lost.append(position)
         return lost
 
@@ -226,16 +226,17 @@ class Jobs:
             self._end_offer(queue, take, now_ms)
         if take.declared and take.count:
             self._restore(queue, take.declared)
-        found = table.find(queue, take.id) if take.id else None
+        job = table.find(queue, take.id) if take.id else None
         if take.mode == REPEATED:
+            # The first copy may still arrive, and would take jobs that nobody receives.
             table.bar(take.taker)
             if (taken := self._recover(queue, take.taker, now_ms)) or not take.id:
                 return taken
-            found = table.find(queue, take.id)
+            job = table.find(queue, take.id)
         elif take.taker in table.barred:
             return []
         if take.id:
-            return [take.id] if found and self._take_named(queue, found, take, now_ms) else []
+            return [take.id] if job and self._take_named(queue, job, take, now_ms) else []
         stage, taken, missed = queue.stage(take.stage), list[str](), 0
         count = take.count
         counts_by_key = queue.rules.key_limit > 0 and table.version() >= KEY_ORDER_VERSION
@@ -243,9 +244,9 @@ class Jobs:
             if (next_id := queue.pick(stage, counts_by_key=counts_by_key)) is None:
                 break
             id_ = next_id.decode()
-            found = table.find(queue, id_)
-            assert found is not None  # a job and its index rows are written together
-            if self._start(queue, id_, found, take, now_ms):
+            job = table.find(queue, id_)
+            assert job is not None  # a job and its index rows are written together
+            if self._start(queue, id_, job, take, now_ms):
                 taken.append(id_)
             else:
                 missed += 1
@@ -265,33 +266,34 @@ class Jobs:
             if take.mode == REPEATED:  # the waiter cannot know whether its take stands
                 del waiters[take.waiter]
 
-    def _take_named(self, queue: Queue, found: Found, take: Take, now_ms: int) -> bool:
-        row = found[0]
+    def _take_named(self, queue: Queue, job: StoredJob, take: Take, now_ms: int) -> bool:
+        row = job[0]
         if row.stage != take.stage:
             return False
         if row.status == "running":
             is_offered = row.is_unconfirmed and row.token == take.revision
-            return is_offered and self._start(queue, take.id, found, take, now_ms)
+            return is_offered and self._start(queue, take.id, job, take, now_ms)
         is_ready = row.status == "waiting" and not row.due_ms and row.revision == take.revision
         may_start = is_ready and queue.has_room(take.id.encode(), row)
-        return may_start and self._start(queue, take.id, found, take, now_ms)
+        return may_start and self._start(queue, take.id, job, take, now_ms)
 
-    def _start(self, queue: Queue, id_: str, found: Found, take: Take, now_ms: int) -> bool:
+    def _start(self, queue: Queue, id_: str, job: StoredJob, take: Take, now_ms: int) -> bool:
         """Hand a job to the taker and return True, or fail it if it has missed its deadline."""
-        row, revision = found[0], self._fx.revision
+        row, revision = job[0], self._fx.revision
         if row.expires_ms and 0 < row.deadline_ms <= now_ms:
-            self._table.write(queue, id_, found, row.missed(queue.rules, now_ms).at(revision))
+            self._table.write(queue, id_, job, row.missed(queue.rules, now_ms).at(revision))
             return False
         _, _, ttl_ms, taker, process, _, confirm, _, _, _, _ = take
         is_unconfirmed = confirm == CONFIRM_ALL or (confirm == CONFIRM_SUSPECTS and row.deaths > 0)
         token = row.token if row.status == "running" else revision
         new = row.taken(token, taker, ttl_ms, now_ms, process, is_unconfirmed, revision)
-        self._table.write(queue, id_, found, new)
+        self._table.write(queue, id_, job, new)
         return True
 
     def _recover(self, queue: Queue, taker: int, now_ms: int) -> list[str]:
         """Renew and return the jobs that a taker never received, and refund those that expired."""
         table, prefix = self._table, refundable_prefix(queue, taker)
+        # `table.running` has another order on each host, and results must be equal on all.
         running = sorted(
             (row.at_us, id_)
             for (name, id_), row in table.running.items()
@@ -299,14 +301,14 @@ class Jobs:
         )
         taken = [id_ for _, id_ in running]
         for id_ in taken + [key[len(prefix) :].decode() for key in table.index.keys(prefix)]:
-            found = table.find(queue, id_)
-            assert found is not None
-            row = found[0]
+            job = table.find(queue, id_)
+            assert job is not None
+            row = job[0]
             if row.status == "running":
                 new = row._replace(renewed_ms=now_ms)
             else:
                 new = (row.refunded() or row)._replace(taker=0)
-            table.write(queue, id_, found, new.at(self._fx.revision))
+            table.write(queue, id_, job, new.at(self._fx.revision))
         return taken
 
     def retry(self, command: list[Any]) -> Result:
@@ -315,13 +317,13 @@ class Jobs:
         table = self._table
         revision, queue = table.begin(), table.open(name, now_ms)
         result: Result = [revision, ""]
-        if (found := table.find(queue, id_)) is None:
+        if (job := table.find(queue, id_)) is None:
             result = NOT_FOUND
-        elif not request_id or found[0].retried != request_id:
-            if found[0].status == "failed":
-                table.write(queue, id_, found, found[0].revived(request_id).at(revision))
+        elif not request_id or job[0].retried != request_id:
+            if job[0].status == "failed":
+                table.write(queue, id_, job, job[0].revived(request_id).at(revision))
             else:
-                result = [revision, found[0].status]
+                result = [revision, job[0].status]
         table.end()
         return result
 
@@ -334,17 +336,17 @@ class Jobs:
             # The job passes through the queue, so that those who await it are woken.
             queue.last_us += 1
             table.write(queue, id_, None, JobRow(_NORMAL, queue.last_us).at(revision), b"")
-        if (found := table.find(queue, id_)) is not None and found[0].status != "done":
-            table.write(queue, id_, found, None)
+        if (job := table.find(queue, id_)) is not None and job[0].status != "done":
+            table.write(queue, id_, job, None)
         table.end()
         return [revision]
 
     def set_rules(self, command: list[Any]) -> Result:
         """[revision]"""
-        _, _, name, given = command
+        _, _, name, options = command
         table = self._table
         revision, queue = table.begin(), table.open(name, self._due.tick_ms())
-        self._set(queue, given)
+        self._set(queue, options)
         table.end()
         return [revision]
 
@@ -353,9 +355,9 @@ class Jobs:
         if missing := unset_options(declared, queue.named):
             self._set(queue, missing)
 
-    def _set(self, queue: Queue, given: dict[str, Any]) -> None:
+    def _set(self, queue: Queue, options: dict[str, Any]) -> None:
         table, before = self._table, queue.rules
-        table.set_rules(queue, before.updated(given), {*queue.named, *given})
+        table.set_rules(queue, before.updated(options), {*queue.named, *options})
         if queue.rules.key_limit != before.key_limit:
             # A key without running jobs has room under any limit.
             for job in sorted(job for job in table.running if job[0] == queue.name):
@@ -371,7 +373,7 @@ class Jobs:
             table.end()
             return [revision, 0, after]
         queue, deleted = table.open(name, now_ms), 0
-        prefix = RECORD + queue.place
+        prefix = RECORD + queue.prefix
         began, until_us, last_id, after = after or table.purge_start(queue)
         start, stop = (prefix + id_.encode() + b"\0" for id_ in (after, last_id))
         page = self._fx.scan(JOBS, start, stop, limit=JOBS_SWEPT_MAX) if start < stop else []

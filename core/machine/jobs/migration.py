@@ -80,11 +80,11 @@ class OldJobs:
 
     def rows(self, queue: str, after: str, limit: int) -> list[tuple[str, JobRow]]:
         prefix = f"{queue}*"
-        found = self._kv.range_prefix(JOBS, prefix, f"{prefix}{after}\0", limit)
-        return [(one.key[len(prefix) :], _read_row(one.value, one.mod_revision)) for one in found]
+        rows = self._kv.range_prefix(JOBS, prefix, f"{prefix}{after}\0", limit)
+        return [(row.key[len(prefix) :], _read_row(row.value, row.mod_revision)) for row in rows]
 
     def queues(self) -> list[str]:
-        return [one.key for page in self._kv.pages(QUEUES, "", None) for one in page]
+        return [row.key for page in self._kv.pages(QUEUES, "", None) for row in page]
 
     def rules(self, queue: str) -> Rules | None:
         """Return a queue's options, or None if they are the defaults."""
@@ -100,8 +100,8 @@ class OldJobs:
     def counters(self, queue: str) -> list[int]:
         """Return a queue's depth, its failed jobs, and its totals of puts and failures."""
         names = ("put", "left", "failure", "aside", "back")
-        found = (self._kv.record(COUNTS, f"{queue}*{name}") for name in names)
-        put, left, failures, aside, back = (0 if one is None else one.version for one in found)
+        rows = (self._kv.record(COUNTS, f"{queue}*{name}") for name in names)
+        put, left, failures, aside, back = (0 if row is None else row.version for row in rows)
         return [put - left - aside + back, aside - back, put, failures]
 
     def remove_job(self, queue: str, id_: str) -> None:

@@ -19,7 +19,7 @@ from math import log2
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.machine.jobs import job_rows as records
+from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import Index, Line
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules
 from quorate.core.machine.limits import JOB_WAITERS_MAX
@@ -66,7 +66,7 @@ class Waiter(NamedTuple):
     """The jobs that a put has handed to it. It gets no more until its next take."""
 
     @property
-    def wanted(self) -> int:
+    def unfilled(self) -> int:
         return self.asked - len(self.offered)
 
 
@@ -96,11 +96,11 @@ class Group:
         """How many of its jobs could be taken at the last `settle`."""
         self.turns: list[int] = list(turns)
         """Its position in the ring of each priority, or 0."""
-        prefix = records.READY + self.name
+        prefix = job_rows.READY + self.name
         self.lines = [Line(index, prefix + bytes((at,)), counts[at]) for at in _LEVELS]
 
     def save(self, store: Store) -> None:
-        counts, key = [line.count for line in self.lines], records.GROUP + self.name
+        counts, key = [line.count for line in self.lines], job_rows.GROUP + self.name
         if self.running or self.holder or any(counts):
             saved: list[Any] = [self.running, self.available, self.turns, counts]
             if self.picks or self.holder:  # never before `KEY_ORDER_VERSION`
@@ -124,14 +124,18 @@ class Stage:
         """About how many jobs can be taken. It is 0 if and only if none can."""
         self.picks: int = picks
         self.turn: int = turn
-        self.rings = [Line(index, records.RING + name + bytes((at,)), counts[at]) for at in _LEVELS]
-        self.waiters: dict[int, Waiter] = {one[0]: Waiter(*one[1:]) for one in waiters}
+        self.rings = [
+            Line(index, job_rows.RING + name + bytes((at,)), counts[at]) for at in _LEVELS
+        ]
+        self.waiters: dict[int, Waiter] = {row[0]: Waiter(*row[1:]) for row in waiters}
         """By ID, in the order of their turns."""
         self.groups: dict[bytes, Group] = {}
         """A cache of the stored groups."""
 
     def saved(self) -> list[Any]:
-        waiters = [[id_, *(one if one.host else one[:2])] for id_, one in self.waiters.items()]
+        waiters = [
+            [id_, *(waiter if waiter.host else waiter[:2])] for id_, waiter in self.waiters.items()
+        ]
         return [self.available, self.picks, self.turn, [ring.count for ring in self.rings], waiters]
 
     def wait(self, id_: int, waiter: Waiter, *, is_overdue: bool = False) -> None:
@@ -147,19 +151,19 @@ class Stage:
     def turn_of(self, id_: int) -> tuple[float | None, int]:
         """See `JobReads.turn`."""
         waiters = self.waiters
-        if not waiters[id_].wanted if id_ in waiters else len(waiters) < JOB_WAITERS_MAX:
+        if not waiters[id_].unfilled if id_ in waiters else len(waiters) < JOB_WAITERS_MAX:
             # It must join the list, or standing takes would get every job.
             must_ask = self.available or any(other.host for other in waiters.values())
             return 0 if must_ask else None, 0
         if not self.available:
             return None, 0
-        wanted = position = mark = 0
+        unfilled = position = mark = 0
         for other_id, other in waiters.items():
             if other_id == id_:
                 break
-            if count := other.wanted:
-                wanted, position, mark = wanted + count, position + 1, mark or other.revision
-        return (0, 0) if wanted < self.available else (TURN_S * log2(1 + position), mark)
+            if count := other.unfilled:
+                unfilled, position, mark = unfilled + count, position + 1, mark or other.revision
+        return (0, 0) if unfilled < self.available else (TURN_S * log2(1 + position), mark)
 
     def set_turn(self, group: Group, priority: int, *, is_in: bool) -> None:
         """Take a group out of a ring, and add it at the end if `is_in`."""
@@ -181,7 +185,7 @@ class Queue:
         self._store = store
         self._index = index
         self.name = name
-        self.place = f"{name}*".encode()
+        self.prefix = f"{name}*".encode()
         self.rules = rules
         self.named: Sequence[str] = ()
         """The options that have been set. The others have their default values."""
@@ -199,9 +203,9 @@ class Queue:
         self.used_ms: int = used_ms
         self.drop_ms: int = drop_ms
         """When a sweep checks whether the queue is still empty, or 0."""
-        self._ages = Line(index, records.AGES + self.place, aged)
+        self._ages = Line(index, job_rows.AGES + self.prefix, aged)
         self.stages: dict[int, Stage] = {
-            number: Stage(index, self.place + bytes((number,)), one) for number, one in stages
+            number: Stage(index, self.prefix + bytes((number,)), row) for number, row in stages
         }
         self._unsettled: dict[Group, None] = {}
         self._unsaved: dict[Group, None] = {}
@@ -215,19 +219,19 @@ class Queue:
         stages = [[number, stage.saved()] for number, stage in self.stages.items()]
         counters = [self.depth, self.failed, self.put_total, self.failures_total, self.rows]
         saved = [*counters, self.last_us, self.used_ms, self.drop_ms, self._ages.count, stages]
-        self._store.put(JOBS, records.QUEUE + self.place, codec.dumps(saved))
+        self._store.put(JOBS, job_rows.QUEUE + self.prefix, codec.dumps(saved))
 
     def stage(self, number: int) -> Stage:
         stage = self.stages.get(number)
         if stage is None:
-            name = self.place + bytes((number,))
+            name = self.prefix + bytes((number,))
             stage = self.stages[number] = Stage(self._index, name, _NEW_STAGE)
         return stage
 
     def group(self, stage: Stage, digest: bytes) -> Group:
         group = stage.groups.get(digest)
         if group is None:
-            data = self._store.get(JOBS, records.GROUP + stage.name + digest)
+            data = self._store.get(JOBS, job_rows.GROUP + stage.name + digest)
             group = stage.groups[digest] = Group(self._index, stage, digest, data)
             self.loaded += 1
         return group

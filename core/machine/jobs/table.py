@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.core import codec
 from quorate.core.machine.commands import KEY_ORDER_VERSION
-from quorate.core.machine.jobs import job_rows as records
+from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import Index, Line
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import (
@@ -42,7 +42,7 @@ FINISHED_JOBS_MAX: Final = 64
 
 _NEW_QUEUE: Final = (0, 0, 0, 0, 0, 0, 0, 0, 0, ())
 
-Found = tuple[JobRow, bytes | None]
+StoredJob = tuple[JobRow, bytes | None]
 """A job's state, and its value unless that has a row of its own."""
 
 
@@ -58,18 +58,18 @@ class JobTable:
         self._store = store
         self._large = kv.large
         self.index = Index(store)
-        data = store.get(JOBS, records.STATE)
+        data = store.get(JOBS, job_rows.STATE)
         old, due_count, barred = ((False, 0, ""), 0, ()) if data is None else codec.loads(data)
         self.old = OldJobs(fx, kv, old)
-        self.due = Line(self.index, records.DUE, due_count)
+        self.due = Line(self.index, job_rows.DUE, due_count)
         self.barred: dict[int, None] = dict.fromkeys(barred)
         """The latest takers that were repeated. Their first copy may still arrive."""
         self.running: dict[tuple[str, str], JobRow] = {}
         """The running jobs by queue and ID. Their order differs between hosts."""
-        for key in self.index.keys(records.TAKEN):
+        for key in self.index.keys(job_rows.TAKEN):
             queue, _, id_ = key[1:].decode().partition("*")
             self.running[queue, id_] = decode(store.get(JOBS, RECORD + key[1:]) or b"")
-        self.recent: dict[tuple[str, str], Found] = {}
+        self.recent: dict[tuple[str, str], StoredJob] = {}
         self._records: dict[bytes, bytes] = {}
         """The records that this command has written. They are in `recent`, and stored by `end`."""
         self._queues: dict[str, Queue] = {}
@@ -108,7 +108,7 @@ class JobTable:
             queue.settle()
             if not queue.rows and not queue.drop_ms:
                 queue.drop_ms = queue.used_ms + JOB_QUEUE_IDLE_MS
-                self.due.add(queue.drop_ms.to_bytes(8) + queue.place)
+                self.due.add(queue.drop_ms.to_bytes(8) + queue.prefix)
             self._cached += queue.loaded
             queue.loaded = 0
         self._unsaved |= self._open
@@ -145,7 +145,7 @@ class JobTable:
         after = ""
         while rows := self.old.rows(queue.name, after, SCAN_PAGE_RECORDS):
             for id_, row in rows:
-                if self._store.get(JOBS, RECORD + queue.place + id_.encode()) is None:
+                if self._store.get(JOBS, RECORD + queue.prefix + id_.encode()) is None:
                     queue.put_total += 1
                     queue.failed += row.status == "failed"
                     queue.depth += row.status not in ("done", "failed")
@@ -167,7 +167,7 @@ class JobTable:
             queue.save()
         self._unsaved.clear()
         state = [self.old.saved(), self.due.count, list(self.barred)]
-        self._store.put(JOBS, records.STATE, codec.dumps(state))
+        self._store.put(JOBS, job_rows.STATE, codec.dumps(state))
         self._is_saved = True
 
     # --- queues -----------------------------------------------------------------------------------
@@ -179,8 +179,8 @@ class JobTable:
         return self._queues.get(name) or self._load(name, is_opened=False)
 
     def _load(self, name: str, *, is_opened: bool) -> Queue:
-        place, old = f"{name}*".encode(), self.old
-        data = self._store.get(JOBS, records.QUEUE + place)
+        prefix, old = f"{name}*".encode(), self.old
+        data = self._store.get(JOBS, job_rows.QUEUE + prefix)
         if data is None and old.may_remain:
             saved, rules = [*old.counters(name), *_NEW_QUEUE[4:]], old.rules(name)
             queue = Queue(self._store, self.index, name, rules or Rules(), saved)
@@ -189,7 +189,7 @@ class JobTable:
             if rules is not None:
                 self.set_rules(queue, rules, Rules._fields)
         else:
-            options = self._store.get(JOBS, records.RULES + place)
+            options = self._store.get(JOBS, job_rows.RULES + prefix)
             values, named = ((), ()) if options is None else codec.loads(options)
             saved = _NEW_QUEUE if data is None else codec.loads(data)
             queue = Queue(self._store, self.index, name, Rules(*values), saved)
@@ -208,13 +208,15 @@ class JobTable:
         """Store a queue's options with the names of those that were set, or remove them."""
         queue.rules, queue.named = rules or Rules(), sorted(named)
         if rules is None:
-            self._fx.delete(JOBS, records.RULES + queue.place)
+            self._fx.delete(JOBS, job_rows.RULES + queue.prefix)
         else:
-            self._fx.put(JOBS, records.RULES + queue.place, codec.dumps([list(rules), queue.named]))
+            self._fx.put(
+                JOBS, job_rows.RULES + queue.prefix, codec.dumps([list(rules), queue.named])
+            )
 
     def purge_start(self, queue: Queue) -> Cursor:
         """Return the cursor of a purge that covers the jobs that the queue has now."""
-        prefix = RECORD + queue.place
+        prefix = RECORD + queue.prefix
         last = self._store.scan(JOBS, prefix, prefix_stop(prefix), reverse=True, limit=1)
         last_id = last[0][0][len(prefix) :].decode() if last else ""
         return [self._fx.revision, queue.last_us, last_id, ""]
@@ -224,18 +226,18 @@ class JobTable:
         queue.settle()
         queue.save()  # this deletes the rows of its groups
         if queue.drop_ms:
-            self.due.remove(queue.drop_ms.to_bytes(8) + queue.place)
-        self._fx.delete(JOBS, records.QUEUE + queue.place)
+            self.due.remove(queue.drop_ms.to_bytes(8) + queue.prefix)
+        self._fx.delete(JOBS, job_rows.QUEUE + queue.prefix)
         del self._queues[queue.name], self._open[queue]
         self._unsaved.pop(queue, None)
 
     # --- jobs -------------------------------------------------------------------------------------
 
-    def find(self, queue: Queue, id_: str) -> Found | None:
+    def find(self, queue: Queue, id_: str) -> StoredJob | None:
         """Return a job of an open queue, after moving it here if it is still in the old rows."""
-        if found := self.recent.get((queue.name, id_)):
-            return found
-        record = self._store.get(JOBS, RECORD + queue.place + id_.encode())
+        if stored := self.recent.get((queue.name, id_)):
+            return stored
+        record = self._store.get(JOBS, RECORD + queue.prefix + id_.encode())
         if record is not None:
             return decode(record), inline_value(record)
         if not self.old.may_remain or (row := self.old.row(queue.name, id_)) is None:
@@ -250,19 +252,19 @@ class JobTable:
         self,
         queue: Queue,
         id_: str,
-        found: Found | None,
+        stored: StoredJob | None,
         new: JobRow | None,
         value: bytes | None = None,
     ) -> None:
         """Create, change or delete a job. A `value` of None is kept."""
         fx, encoded_id = self._fx, id_.encode()
-        job = queue.place + encoded_id
-        if found is None:
+        job = queue.prefix + encoded_id
+        if stored is None:
             queue.rows += 1
             queue.put_total += 1
             inline: bytes | None = b""
         else:
-            old, inline = found
+            old, inline = stored
             self._leave(queue, id_, encoded_id, old)
             if old.key and self.version() >= KEY_ORDER_VERSION:
                 queue.update_holder(encoded_id, old, new)
@@ -277,14 +279,14 @@ class JobTable:
             self._records.pop(RECORD + job, None)
             fx.delete(JOBS, RECORD + job)
             if inline is None:
-                fx.delete(JOBS, records.VALUE + job)
+                fx.delete(JOBS, job_rows.VALUE + job)
             return
         if value is not None:
             if len(value) > INLINE_BYTES_MAX:
-                fx.put(JOBS, records.VALUE + job, value)
+                fx.put(JOBS, job_rows.VALUE + job, value)
                 value = None
             elif inline is None:
-                fx.delete(JOBS, records.VALUE + job)
+                fx.delete(JOBS, job_rows.VALUE + job)
             inline = value
         self._records[RECORD + job] = encode(new, inline)
         self.recent[queue.name, id_] = new, inline
@@ -296,7 +298,7 @@ class JobTable:
             queue.depth += 1
             queue.touch(row).running += 1
             self.running[queue.name, id_] = row
-            self.index.add(records.TAKEN + queue.place + encoded_id)
+            self.index.add(job_rows.TAKEN + queue.prefix + encoded_id)
             return
         if status == "done":
             queue.done_total += 1
@@ -311,7 +313,7 @@ class JobTable:
             if not row.due_ms:
                 queue.add_ready(encoded_id, row)
         if (row.due_ms or row.expires_ms) and (due_ms := _due_ms(row)):
-            self.due.add(due_ms.to_bytes(8) + queue.place + encoded_id)
+            self.due.add(due_ms.to_bytes(8) + queue.prefix + encoded_id)
         if row.taker and row.refunded():
             self.index.add(refundable_prefix(queue, row.taker) + encoded_id)
 
@@ -322,7 +324,7 @@ class JobTable:
             queue.depth -= 1
             queue.touch(row).running -= 1
             del self.running[queue.name, id_]
-            self.index.remove(records.TAKEN + queue.place + encoded_id)
+            self.index.remove(job_rows.TAKEN + queue.prefix + encoded_id)
             return
         if status == "done":
             return
@@ -333,13 +335,13 @@ class JobTable:
             if not row.due_ms:
                 queue.remove_ready(encoded_id, row)
         if (row.due_ms or row.expires_ms) and (due_ms := _due_ms(row)):
-            self.due.remove(due_ms.to_bytes(8) + queue.place + encoded_id)
+            self.due.remove(due_ms.to_bytes(8) + queue.prefix + encoded_id)
         if row.taker and row.refunded():
             self.index.remove(refundable_prefix(queue, row.taker) + encoded_id)
 
 
 def refundable_prefix(queue: Queue, taker: int) -> bytes:
-    return records.REFUNDABLE + queue.place + taker.to_bytes(8)
+    return job_rows.REFUNDABLE + queue.prefix + taker.to_bytes(8)
 
 
 def _reference(value: bytes | None) -> bytes:

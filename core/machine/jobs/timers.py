@@ -37,6 +37,7 @@ class DueJobs:
             key = due.first()
             if int.from_bytes(key[:8]) > now_ms:
                 break
+            # After the time, a key has "*..." (finished jobs), "queue*id" (a job) or "queue*".
             if key[8:9] == b"*":
                 count += self._delete_finished(key, now_ms)
                 continue
@@ -55,10 +56,10 @@ class DueJobs:
         table.due.remove(key)
         queue = table.open(name)
         for id_ in ids:
-            found = table.find(queue, id_)
+            job = table.find(queue, id_)
             # After a purge, the ID may belong to another job.
-            if found is not None and found[0].status == "done" and found[0].due_ms <= now_ms:
-                table.write(queue, id_, found, None)
+            if job is not None and job[0].status == "done" and job[0].due_ms <= now_ms:
+                table.write(queue, id_, job, None)
                 queue.used_ms = max(queue.used_ms, now_ms)
         if not queue.rows and not queue.used_ms:  # it was deleted, and must not come back
             table.drop(queue)
@@ -68,15 +69,15 @@ class DueJobs:
         """End a job's delay, fail it at its deadline, or delete it some time after that."""
         table = self._table
         queue = table.open(name, now_ms)
-        found = table.find(queue, id_)
-        assert found is not None  # a job and its index rows are written together
-        row = found[0]
+        job = table.find(queue, id_)
+        assert job is not None  # a job and its index rows are written together
+        row = job[0]
         if row.status == "failed":
-            table.write(queue, id_, found, None)
+            table.write(queue, id_, job, None)
             return
         is_missed = 0 < row.deadline_ms <= now_ms
         new = row.missed(queue.rules, now_ms) if is_missed else row.delayed(0, now_ms)
-        table.write(queue, id_, found, new.at(self._fx.revision))
+        table.write(queue, id_, job, new.at(self._fx.revision))
 
     def _drop_if_idle(self, name: str, key: bytes, now_ms: int) -> None:
         table = self._table
@@ -97,32 +98,31 @@ class DueJobs:
             if name:
                 queue = table.open(name, now_ms)
                 if id_:
-                    table.find(queue, id_)
+                    table.find(queue, id_)  # this moves the job
 
     def expire_takes(self, command: list[Any]) -> Result:
         """Count the attempts, and mark the other jobs of the same processes. [revision]"""
         _, _, now_ms, takes = command
         table = self._table
         revision, running = table.begin(), table.running
+        # A job with another revision was renewed after the leader proposed its expiry.
         expired = {
             (name, id_): None
             for name, id_, seen in takes
             if (name, id_) in running and running[name, id_].revision == seen
         }
-        processes = {running[job].process for job in expired} - {0}
-        related = sorted(job for job, row in running.items() if row.process in processes)
-        jobs_of = Counter(running[job].process for job in related)
-        for name, id_ in expired | {job: None for job in related if not running[job].is_shared}:
+        processes = {running[key].process for key in expired} - {0}
+        related = sorted(key for key, row in running.items() if row.process in processes)
+        jobs_of = Counter(running[key].process for key in related)
+        for name, id_ in expired | {key: None for key in related if not running[key].is_shared}:
             queue = table.open(name, now_ms)
-            found = table.find(queue, id_)
-            assert found is not None
-            new = row = found[0]._replace(
-                is_shared=found[0].is_shared or jobs_of[found[0].process] > 1
-            )
+            job = table.find(queue, id_)
+            assert job is not None
+            new = row = job[0]._replace(is_shared=job[0].is_shared or jobs_of[job[0].process] > 1)
             if (name, id_) in expired:
                 new = row.expired(queue.rules.of_stage(row.stage), now_ms).at(revision)
                 if row.is_unconfirmed:  # it cost no attempt, so there is none to refund
                     new = new._replace(taker=0)
-            table.write(queue, id_, found, new)
+            table.write(queue, id_, job, new)
         table.end()
         return [revision]
