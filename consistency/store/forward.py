@@ -26,6 +26,7 @@ from quorate.consistency.store.owner_choice import answering_owner, first_answer
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.views import View
+from quorate.consistency.store.waits import NEVER
 from quorate.core import codec, errors
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
@@ -58,7 +59,6 @@ RELEASE = "store.release"
 GATHER_BACKOFF_S = 0.05
 STOPPING = "store.stopping"
 STOPPING_TIMEOUT_S = 2.0
-STOPPING_POLL_S = 0.01
 PLAIN_LEVELS_MAX = 16
 """A message may be nested 32 levels deep, including the levels of the request itself."""
 CALL_LEVELS = MAP_DEPTH_MAX + 2
@@ -78,6 +78,8 @@ class Forward:
         self._counts: dict[str, int] = dict.fromkeys((*METHODS, "answered", "hinted"), 0)
         for method in METHODS:
             plane.group.requests.handle(method, self._handler(method))
+        self._draining = 0
+        """How many stopping peers wait for the end of the updates forwarded to them."""
         self.stopping: set[str] = set()
         """The peers that have announced their stop since their link last came up or broke."""
         self._releases: dict[str, Callable[[list[str]], None]] = {}
@@ -132,9 +134,11 @@ class Forward:
         plane = self._plane
 
         async def finish() -> None:
-            while plane.backlog.is_forwarding(peer):  # each update has a deadline
-                await plane.notification.wait(plane.clock.monotonic() + STOPPING_POLL_S)
-                plane.check()
+            self._draining += 1
+            # Each update has its own deadline, so this wait needs none.
+            await plane.notification.until(lambda: not plane.backlog.is_forwarding(peer), NEVER)
+            self._draining -= 1
+            plane.check()
 
         self.stopping.add(peer)
         plane.spawn(answer_request(finish(), reply), f"{STOPPING} for {peer}")
@@ -264,6 +268,9 @@ class Forward:
                 if error.outcome == "not_applied":
                     continue
                 raise
+            finally:
+                if self._draining:
+                    plane.notification.notify()
             return self._receipt(answer, wanted)
         if refusal is not None:
             return await fail_soon(plane.group.own_loop.create_future(), refusal)
