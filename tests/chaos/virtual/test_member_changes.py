@@ -9,8 +9,8 @@ import pytest
 
 from quorate import MembershipRefused, QuorateError, Unavailable
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.raft.elections import ElectionRules
-from quorate.core.raft.membership import MembershipRules
+from quorate.core.raft.elections import Elections
+from quorate.core.raft.membership import Membership
 from quorate.hosts.runtime import runtime
 from tests.chaos.virtual.support import run
 from tests.core.raft.contracts.ours import OurWorld
@@ -18,7 +18,7 @@ from tests.core.raft.contracts.ours import OurWorld
 
 def skip_confirmation(monkeypatch):
     """The injected bug: a change is appended without asking the new voters."""
-    monkeypatch.setattr(MembershipRules, "_is_confirmed", lambda *_: True)
+    monkeypatch.setattr(Membership, "_is_confirmed", lambda *_: True)
 
 
 async def led_by_a(cluster):
@@ -134,7 +134,7 @@ def test_a_removal_without_force_is_refused_during_a_refill():
 @pytest.mark.parametrize("bug", [False, True])
 def test_a_leader_that_crashes_while_removing_itself_finishes_the_change(bug, monkeypatch):
     if bug:
-        monkeypatch.setattr(ElectionRules, "_is_leaving", lambda _: False)
+        monkeypatch.setattr(Elections, "_is_leaving", lambda _: False)
     world = OurWorld("ab")
     a = world.elect("a")
     world.remove("a", "a")
@@ -158,10 +158,10 @@ def test_a_voter_that_missed_the_changes_votes_for_a_new_member(bug, monkeypatch
     if bug == "no link":
         monkeypatch.setattr(runtime, "was_added_since", lambda *_: False)
     elif bug:
-        tell = ElectionRules._tell_removed
+        tell = Elections._reject_removed
         monkeypatch.setattr(
-            ElectionRules,
-            "_tell_removed",
+            Elections,
+            "_reject_removed",
             lambda self, peer, _: tell(self, peer, {"last": 0, "last_term": 0}),
         )
     cluster = VirtualCluster(3, {}, seed=4)

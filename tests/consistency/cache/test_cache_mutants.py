@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.consistency.cache import cache_commands as flights_module
-from quorate.consistency.cache.cache_commands import Flights
+from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.consistency.cache.cache_compute import CacheComputations
 from quorate.consistency.cache.cache_lookup import CacheReader
 from quorate.consistency.cache.index import Index
@@ -34,7 +34,7 @@ def two_computations(patch: Patch) -> None:
         put = commands.put("?" + key, encoded, lease.id, self._ns)
         return await self._do([], [put], len(encoded))
 
-    patch.setattr(Flights, "take_off", take_off)
+    patch.setattr(CacheCommands, "take_off", take_off)
 
 
 def lost_invalidation(patch: Patch) -> None:
@@ -43,7 +43,7 @@ def lost_invalidation(patch: Patch) -> None:
     async def invalidate(self: Any, key: str, timeout: float | None) -> Any:
         return await self._do([], [commands.delete("=" + key, self._ns)], 0, timeout)
 
-    patch.setattr(Flights, "invalidate", invalidate)
+    patch.setattr(CacheCommands, "invalidate", invalidate)
 
 
 def served_from_here(patch: Patch) -> None:
@@ -52,14 +52,14 @@ def served_from_here(patch: Patch) -> None:
     async def invalidate(self: Any, key: str, timeout: float | None) -> Any:
         return await self._do([], [commands.delete("?" + key, self._ns)], 0, timeout)
 
-    patch.setattr(Flights, "invalidate", invalidate)
+    patch.setattr(CacheCommands, "invalidate", invalidate)
 
 
 def never_handed_over(patch: Patch) -> None:
     def release_soon(self: Any, key: str, flight: Any) -> None:
         return None
 
-    patch.setattr(Flights, "release_soon", release_soon)
+    patch.setattr(CacheCommands, "release_soon", release_soon)
 
 
 def lease_ignored(patch: Patch) -> None:

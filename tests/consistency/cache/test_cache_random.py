@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.cache.cache_commands import Flights
+from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.consistency.cache.cached import Cache
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
@@ -150,7 +150,7 @@ def lost_invalidation(patch: pytest.MonkeyPatch) -> None:
     async def invalidate(self: Any, key: str, timeout: float | None) -> Any:
         return await self._do([], [commands.delete("=" + key, self._ns)], 0, timeout)
 
-    patch.setattr(Flights, "invalidate", invalidate)
+    patch.setattr(CacheCommands, "invalidate", invalidate)
 
 
 def read_from_here(patch: pytest.MonkeyPatch) -> None:

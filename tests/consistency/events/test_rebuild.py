@@ -15,8 +15,8 @@ from quorate.consistency.events import folds as folds_module
 from quorate.consistency.events.event import STRONG, Event, Keys
 from quorate.consistency.events.folds import (
     SLOTS,
-    Pace,
     Snapshot,
+    SnapshotSchedule,
     Target,
     fold_id,
     from_row,
@@ -229,7 +229,7 @@ def test_slots_keep_the_newest_and_a_spread_of_older_ones() -> None:
 
 
 def test_a_long_fold_is_not_spent_on_snapshots() -> None:
-    pace = Pace(100)
+    pace = SnapshotSchedule(100)
     assert sum(pace.folded() for _ in range(100_000)) < 40
 
 

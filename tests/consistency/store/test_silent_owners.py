@@ -11,7 +11,7 @@ import pytest
 from quorate import NotCommitted, OutcomeUnknown, StaleReplica
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.redo_log import STALL_MEMORY_S
-from quorate.consistency.store.owner_timeouts import FAILURE_MEMORY_S, PING, RECENT_S, Silence
+from quorate.consistency.store.owner_timeouts import FAILURE_MEMORY_S, PING, RECENT_S, OwnerTimeouts
 from tests.consistency.store.support import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 
@@ -159,7 +159,7 @@ async def test_a_write_succeeds_when_the_disks_of_all_owners_are_slow(s: Scene, 
 
 
 def test_trusting_the_link_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Silence, "is_answering", lambda self, peer: True)
+    monkeypatch.setattr(OwnerTimeouts, "is_answering", lambda self, peer: True)
     with pytest.raises(OutcomeUnknown):
         play(write_past_silent_owners)
 

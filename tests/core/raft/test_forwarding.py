@@ -16,6 +16,7 @@ class Leader:
     """A stub for the engine of host a. It responds when the scenario says so."""
 
     def __init__(self) -> None:
+        self.leadership = self
         self.refuse: list[Callable[[Refusal], None]] = []
         self.points: list[Callable[[int | None], None]] = []
 
@@ -25,7 +26,7 @@ class Leader:
     def ask_read_point(self, point: Callable[[int | None], None]) -> None:
         self.points.append(point)
 
-    def is_awaited(self, peer: str, index: int) -> None:
+    def mark_awaited(self, peer: str, index: int) -> None:
         return None
 
 

@@ -45,7 +45,7 @@ def no_twins(patch: pytest.MonkeyPatch) -> None:
 
 
 def forget_acks(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(liveness.Reach, "on_ack", lambda self, number, now_s: None)
+    patch.setattr(liveness.PeerLiveness, "on_ack", lambda self, number, now_s: None)
 
 
 def forget_own_sleep(patch: pytest.MonkeyPatch) -> None:
@@ -90,7 +90,7 @@ def endless_queue(patch: pytest.MonkeyPatch) -> None:
 
 
 def handler_silent(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(reception.Reception, "on_broken", lambda self, doing, error: None)
+    patch.setattr(reception.InboundConnections, "on_broken", lambda self, doing, error: None)
 
 
 def all_is_loopback(patch: pytest.MonkeyPatch) -> None:
@@ -126,7 +126,7 @@ def acks_unbounded(patch: pytest.MonkeyPatch) -> None:
 
 
 def strangers_unbounded(patch: pytest.MonkeyPatch) -> None:
-    before = reception.Reception.make_inbound
+    before = reception.InboundConnections.make_inbound
 
     def make_inbound(self: Any) -> Any:
         kept, self.strangers = self.strangers, {}
@@ -134,7 +134,7 @@ def strangers_unbounded(patch: pytest.MonkeyPatch) -> None:
         self.strangers = {**kept, inbound: None}
         return inbound
 
-    patch.setattr(reception.Reception, "make_inbound", make_inbound)
+    patch.setattr(reception.InboundConnections, "make_inbound", make_inbound)
 
 
 def files_read_once(patch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.wire import address
 from quorate.core.wire.duplicate_ids import decide
 from quorate.core.wire.handshake import AuthenticatedPeer, Code
-from quorate.core.wire.liveness import PENDING_PINGS_MAX, Reach
+from quorate.core.wire.liveness import PENDING_PINGS_MAX, PeerLiveness
 
 pytestmark = pytest.mark.sockets
 
@@ -38,7 +38,7 @@ def test_loopback_is_what_never_leaves_the_machine() -> None:
 
 
 def test_round_trips_are_smoothed_and_strange_pongs_ignored() -> None:
-    reach = Reach()
+    reach = PeerLiveness()
     reach.on_pong(reach.ping(1.0), 1.008)
     assert reach.rtt_s == pytest.approx(0.008)
     reach.on_pong(reach.ping(2.0), 2.016)
@@ -51,14 +51,14 @@ def test_round_trips_are_smoothed_and_strange_pongs_ignored() -> None:
 
 
 def test_pings_nobody_answers_are_forgotten() -> None:
-    reach = Reach()
+    reach = PeerLiveness()
     numbers = [reach.ping(float(at)) for at in range(PENDING_PINGS_MAX + 1)]
     reach.on_pong(numbers[0], 99.0)
     assert reach.rtt_s is None
 
 
 def test_an_ack_proves_the_link_and_not_the_round_trip() -> None:
-    reach = Reach()
+    reach = PeerLiveness()
     number = reach.ping(10.0)
     assert reach.silent_s(10.0, 14.0) == 4.0
     reach.on_ack(number, 14.0)
@@ -90,7 +90,7 @@ def test_who_may_replace_a_connection() -> None:
 
 
 def test_delay_is_the_age_of_the_oldest_unacknowledged_ping() -> None:
-    reach = Reach()
+    reach = PeerLiveness()
     first, second = reach.ping(1.0), reach.ping(2.0)
     assert reach.delay_s(4.0) == 3.0
     reach.on_ack(first, 4.0)

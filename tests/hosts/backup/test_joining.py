@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.core.raft.entries import pack_configuration
-from quorate.core.raft.leader import LeaderRules
+from quorate.core.raft.leader import Leadership
 from quorate.core.raft.members import Configuration, Member
 from quorate.hosts.backup import recover
 from quorate.hosts.backup.restore import write_log
@@ -70,7 +70,7 @@ def test_new_hosts_adopt_the_new_group(tmp_path, monkeypatch, released, snapshot
 
 def test_injected_bug_the_leader_sends_the_former_groups_entries(tmp_path, monkeypatch):
     monkeypatch.setattr(recover, "go_alone", go_alone_as_released)
-    monkeypatch.setattr(LeaderRules, "_find_recovery", lambda self: 0)
+    monkeypatch.setattr(Leadership, "_find_recovery", lambda self: 0)
     group, joined = run_real(groups_of_joiners(tmp_path, "d"))
     assert joined != [group]
 

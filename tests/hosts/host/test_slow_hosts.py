@@ -11,7 +11,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group.group import Group
 from quorate.core.raft import lag
-from quorate.core.raft.engine import RaftNode
+from quorate.core.raft.leadership_transfer import LeadershipTransfer
 from quorate.hosts.admin.health import not_ready_reason
 from quorate.hosts.admin.rpc.group import can_serve
 from quorate.hosts.agents.activation.crashes import Crashes
@@ -55,12 +55,12 @@ def test_a_leader_whose_disk_hangs_is_replaced_and_costs_no_lease(size):
 
 
 def test_renewals_need_no_disk_even_if_the_slow_leader_stays(monkeypatch):
-    monkeypatch.setattr(RaftNode, "resign", lambda self, why, **_: None)
+    monkeypatch.setattr(LeadershipTransfer, "resign", lambda self, why, **_: None)
     assert run(hang_leader(3)) == (False, True)
 
 
 def test_injected_renewals_that_wait_for_the_disk_lose_the_lock(monkeypatch):
-    monkeypatch.setattr(RaftNode, "resign", lambda self, why, **_: None)
+    monkeypatch.setattr(LeadershipTransfer, "resign", lambda self, why, **_: None)
     monkeypatch.setattr(
         Group,
         "confirm_leadership",

@@ -77,8 +77,11 @@ def test_s10_ours_asks_again_and_counts_nothing_before_it_is_installed() -> None
         world.run(0.005)
         if a.driver.receiver.failures:
             break
-        assert b.engine.progress["a"].match <= 2
-    assert a.driver.receiver.failures == 1 and b.engine.progress["a"].mode is not Mode.REPLICATE
+        assert b.engine.leadership.progress["a"].match <= 2
+    assert (
+        a.driver.receiver.failures == 1
+        and b.engine.leadership.progress["a"].mode is not Mode.REPLICATE
+    )
     world.run(6.0)
     assert world.values("a") == world.values("b") == [f"w{number}" for number in range(40)]
     assert a.state.machine.digest == b.state.machine.digest
@@ -232,7 +235,7 @@ def test_s16_ours_sends_heartbeats_and_nothing_else_meanwhile() -> None:
     world.heal("c")
     world.sent.clear()
     world.run(0.8)
-    assert leader.engine.wants_snapshot() == ["c"]
+    assert leader.engine.leadership.wants_snapshot() == ["c"]
     assert sum(target == "c" for _, target, _ in world.sent) < 30
     world.run(3.0)
     assert world.values("c") == world.values("a")

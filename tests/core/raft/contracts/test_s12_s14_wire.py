@@ -197,7 +197,7 @@ def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
     host = world.hosts["c"]
     host.engine.election_deadline = 0.0
     world.run(2.0)
-    term, round_ = host.engine.term, host.engine._pre_vote_round
+    term, round_ = host.engine.term, host.engine.elections._pre_vote_round
     for number in range(5):
         for message in (
             {"type": "pre_vote_reply", "term": term, "round": round_, "ok": True},
