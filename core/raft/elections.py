@@ -15,14 +15,8 @@ Invariants:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from quorate.core.raft.messages import Message
-from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER
-
-if TYPE_CHECKING:
-    from quorate.core.raft.node import RaftNode
-
+from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER, NodeState
 
 DEFER_S = 60.0
 """How long a host that was found to be slow lets the others campaign first."""
@@ -31,7 +25,7 @@ DEFER_S = 60.0
 class Elections:
     """Campaigns when the leader falls silent, and votes in the campaigns of other hosts."""
 
-    def __init__(self, node: RaftNode) -> None:
+    def __init__(self, node: NodeState) -> None:
         self._node = node
         self.heard_at = -1e9
         """When this host last heard from a leader."""

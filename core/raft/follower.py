@@ -13,15 +13,12 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from quorate.core.raft.elections import Elections
 from quorate.core.raft.entries import WireEntry
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import Message
-from quorate.core.raft.node_state import FOLLOWER
-
-if TYPE_CHECKING:
-    from quorate.core.raft.node import RaftNode
+from quorate.core.raft.node_state import FOLLOWER, NodeState
 
 LEARNER_ACK_SHARE = 0.25
 """A learner acknowledges entries when they fill this much of the leader's send window."""
@@ -32,8 +29,9 @@ _PROBED: tuple[int, float] = (0, 1.0)
 class Follower:
     """Merges the leader's entries into the log, and acknowledges them."""
 
-    def __init__(self, node: RaftNode) -> None:
+    def __init__(self, node: NodeState, elections: Elections) -> None:
         self._node = node
+        self._elections = elections
         self.verified = 0
         """The last index known to match the current leader's log, or 0 if none is known."""
         self.leader_commit = 0
@@ -81,7 +79,7 @@ class Follower:
         if entries and node.host_id in node.learners:
             self._use_window(message, last)
         # New entries are acknowledged after their flush, unless the disk is slow.
-        is_overdue = node.elections.heard_at - self._acked_at >= node.settings.heartbeat_s
+        is_overdue = self._elections.heard_at - self._acked_at >= node.settings.heartbeat_s
         if not message["notice"] and (not entries or journal.durable_last >= last or is_overdue):
             self._send_ack(peer, ok=True)
 

@@ -17,16 +17,12 @@ Invariants:
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
 
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import Message
-from quorate.core.raft.node_state import LEADER
+from quorate.core.raft.node_state import LEADER, NodeState
 from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.reads import ReadDone, ReadRounds
-
-if TYPE_CHECKING:
-    from quorate.core.raft.node import RaftNode
 
 
 def heartbeat_of(append: Message) -> Message:
@@ -41,7 +37,7 @@ def heartbeat_of(append: Message) -> Message:
 class Leadership:
     """Tracks each follower's progress while this host leads, and commits what a majority holds."""
 
-    def __init__(self, node: RaftNode) -> None:
+    def __init__(self, node: NodeState) -> None:
         self._node = node
         self.progress: dict[str, Progress] = {}
         """By follower. It is empty unless this host leads."""

@@ -8,14 +8,11 @@ the target is already up to date, and does not report the outcome.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from quorate.core.errors import MembershipRefused, NotCommitted, NotLeader, QuorateError
+from quorate.core.raft.elections import Elections
 from quorate.core.raft.leader import Leadership
-from quorate.core.raft.node_state import LEADER
-
-if TYPE_CHECKING:
-    from quorate.core.raft.node import RaftNode
+from quorate.core.raft.node_state import LEADER, NodeState
 
 Done = Callable[[QuorateError | None], None]
 
@@ -23,9 +20,10 @@ Done = Callable[[QuorateError | None], None]
 class LeadershipTransfer:
     """Hands the leadership to another voter, on request or because this host is slow."""
 
-    def __init__(self, node: RaftNode, leadership: Leadership) -> None:
+    def __init__(self, node: NodeState, leadership: Leadership, elections: Elections) -> None:
         self._node = node
         self._leadership = leadership
+        self._elections = elections
         self.target: str | None = None
         """The successor, while a transfer is in progress."""
         self._deadline = 0.0
@@ -87,7 +85,7 @@ class LeadershipTransfer:
         """
         node = self._node
         now = node.clock.monotonic()
-        node.elections.defer(now)
+        self._elections.defer(now)
         heard_since = now - node.settings.election_max_s
         others = [
             peer

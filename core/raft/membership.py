@@ -16,18 +16,14 @@ request, from the folder that the new configuration names, and holds every commi
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from quorate.core.errors import MembershipRefused, NotLeader, OutcomeUnknown
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import Leadership
-from quorate.core.raft.leadership_transfer import Done
+from quorate.core.raft.leadership_transfer import Done, LeadershipTransfer
 from quorate.core.raft.members import Change, Configuration, NotNow, changed
-from quorate.core.raft.node_state import LEADER
+from quorate.core.raft.node_state import LEADER, NodeState
 from quorate.core.raft.progress import Mode
-
-if TYPE_CHECKING:
-    from quorate.core.raft.node import RaftNode
 
 FAREWELL_S = 10.0
 """How long the leader keeps trying to notify a removed host."""
@@ -48,9 +44,12 @@ class _Request:
 class Membership:
     """Adds, promotes, demotes and removes members while this host leads."""
 
-    def __init__(self, node: RaftNode, leadership: Leadership) -> None:
+    def __init__(
+        self, node: NodeState, leadership: Leadership, transfer: LeadershipTransfer
+    ) -> None:
         self._node = node
         self._leadership = leadership
+        self._transfer = transfer
         self.request: _Request | None = None
         self.uncommitted: list[tuple[int, Done]] = []
         """The index and the callback of each change that is appended but not committed."""
@@ -277,7 +276,7 @@ class Membership:
             return "this leader has no vote and is handing over; retry with the new leader"
         if self.request is not None or self._is_changing():
             return "another membership change is not committed yet; retry when it is"
-        if node.transfer.target is not None:
+        if self._transfer.target is not None:
             return "the leadership is being transferred; retry with the new leader"
         return None
 

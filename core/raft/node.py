@@ -39,11 +39,11 @@ class RaftNode(NodeState):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        self.follower = Follower(self)
         self.elections = Elections(self)
+        self.follower = Follower(self, self.elections)
         self.leadership = Leadership(self)
-        self.transfer = LeadershipTransfer(self, self.leadership)
-        self.membership = Membership(self, self.leadership)
+        self.transfer = LeadershipTransfer(self, self.leadership, self.elections)
+        self.membership = Membership(self, self.leadership, self.transfer)
         self._forwarders: set[str] = set()
         self._handlers: dict[str, Callable[[str, Message], None]] = {
             "append": self.follower.on_append,

@@ -9,6 +9,7 @@ This module gives it quorate's journal, outbox, clock and random generator, and 
 from __future__ import annotations
 
 import random
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
@@ -41,7 +42,7 @@ def _alias(name: str) -> Any:
     return property(attrgetter(name), lambda self, value: setattr(self, name, value))
 
 
-class NodeState(SyncObj):
+class NodeState(SyncObj, ABC):
     """The variables of the Raft paper's figure 2 that a member has in every role."""
 
     # The base's constructor reads every attribute before it sets these.
@@ -101,7 +102,7 @@ class NodeState(SyncObj):
         )
         self._waiting: deque[_Waiting] = self.__dict__["_SyncObj__commandsQueue"]._FastQueue__queue
         """The base's bounded queue of command batches. Only one thread uses it."""
-        self.__dict__["_SyncObj__raftLog"] = journal
+        self._SyncObj__raftLog = journal
         self.term = journal.getCurrentTerm()
         self.vote = journal.getVotedForNodeId()
         self.commit_index = journal.getRaftCommitIndex()
@@ -127,6 +128,25 @@ class NodeState(SyncObj):
             commandsQueueSize=config.queue_batches_max,
             commandsWaitLeader=False,
         )
+
+    # --- what a part may ask of `RaftNode`, which notifies the other parts ------------------------
+
+    @abstractmethod
+    def step_down(self, term: int) -> None: ...
+    @abstractmethod
+    def follow(self, leader: str, term: int) -> None: ...
+    @abstractmethod
+    def forget_leader(self) -> None: ...
+    @abstractmethod
+    def become_candidate(self) -> None: ...
+    @abstractmethod
+    def become_leader(self) -> None: ...
+    @abstractmethod
+    def adopt(self, index: int, configuration: Configuration) -> None: ...
+    @abstractmethod
+    def on_follower_answered(self, peer: str, now: float) -> None: ...
+    @abstractmethod
+    def on_committed(self) -> None: ...
 
     # --- roles ------------------------------------------------------------------------------------
 
@@ -184,8 +204,8 @@ class NodeState(SyncObj):
         self.configuration_index, self.configuration = index, configuration
         self.learners = {member.id for member in configuration.members if member.role == "learner"}
         others = set(configuration.voters) - {self.host_id}
-        self.__dict__["_SyncObj__otherNodes"] = {Node(peer) for peer in others}
-        self.__dict__["_SyncObj__readonlyNodes"] = {
+        self._SyncObj__otherNodes = {Node(peer) for peer in others}
+        self._SyncObj__readonlyNodes = {
             Node(peer) for peer in configuration.learners if peer != self.host_id
         }
         if self.host_id in configuration:
