@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.cache.records import ComputationFailed
 from quorate.core.errors import ConfigError, LimitExceeded, Timeout, Unavailable, UsageError
-from tests.consistency.cache.world import Work, World, begin, told
+from tests.consistency.cache.support import Work, World, begin, told
 
 pytestmark = pytest.mark.runner(run=told)
 

@@ -14,7 +14,7 @@ from quorate.consistency.cache.cache_lookup import CacheReader
 from quorate.consistency.cache.index import Index
 from quorate.core.machine import commands
 from tests.consistency.cache import test_cache as scenarios
-from tests.consistency.cache import test_cache_life as lives
+from tests.consistency.cache import test_cache_expiry as lives
 
 Patch = pytest.MonkeyPatch
 

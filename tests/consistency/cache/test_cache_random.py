@@ -15,7 +15,7 @@ from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.consistency.cache.cached import Cache
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
-from tests.consistency.cache.world import World, begin, told
+from tests.consistency.cache.support import World, begin, told
 
 SEEDS = 400 if os.environ.get("QUORATE_SOAK") else 30
 STEPS = 80

@@ -16,9 +16,9 @@ from quorate.consistency.check.names import MODELS
 from quorate.consistency.check.timeline import timeline
 from quorate.core.errors import NoQuorum, NotFound, OutcomeUnknown, UsageError
 from tests.consistency.check.replicas import replicated, sessions
+from tests.consistency.check.simulated_systems import Plan, key_values, run
 from tests.consistency.check.tell import did, history, lost, write
 from tests.consistency.check.tell import read as reads
-from tests.consistency.check.worlds import Plan, key_values, run
 
 
 def line(**fields: Any) -> str:

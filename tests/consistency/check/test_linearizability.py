@@ -19,7 +19,14 @@ from quorate.consistency.check.model import Compiled, Model
 from quorate.consistency.check.register import Register
 from quorate.consistency.check.values import Numbers
 from quorate.consistency.check.wgl import search
-from tests.consistency.check.worlds import Plan, concurrency, key_values, registers, run, stale_read
+from tests.consistency.check.simulated_systems import (
+    Plan,
+    concurrency,
+    key_values,
+    registers,
+    run,
+    stale_read,
+)
 
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 SEEDS = st.integers(0, 1 << 30)

@@ -11,7 +11,7 @@ from quorate.consistency.events import local_writer as own_module
 from quorate.consistency.events.event import STRONG
 from quorate.consistency.events.reader import Copies, RecentIds
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
-from tests.consistency.events.world import World, begin, told, values
+from tests.consistency.events.support import World, begin, told, values
 
 pytestmark = pytest.mark.runner(run=told)
 

@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.consistency.events.event import Event, Keys, to_row
 from quorate.consistency.events.reader import Copies, RecentIds
-from tests.consistency.events.world import values
+from tests.consistency.events.support import values
 from tests.consistency.store.sides import isolate, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 

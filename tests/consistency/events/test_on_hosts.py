@@ -7,8 +7,8 @@ from typing import Any
 
 from quorate import Host
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.consistency.cache.world import Work
-from tests.consistency.events.world import EMPTY, total, values
+from tests.consistency.cache.support import Work
+from tests.consistency.events.support import EMPTY, total, values
 from tests.scenarios import FAST
 
 SETTINGS: dict[str, Any] = {**FAST}

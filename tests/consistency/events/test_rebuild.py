@@ -26,7 +26,7 @@ from quorate.consistency.events.folds import (
 )
 from quorate.core.errors import Unreadable
 from quorate.core.machine import commands
-from tests.consistency.events.world import EMPTY, World, told, total, values
+from tests.consistency.events.support import EMPTY, World, told, total, values
 
 pytestmark = pytest.mark.runner(run=told)
 

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.consistency.events.event import VersionConflict
 from quorate.core.errors import LimitExceeded, NotCommitted, Unavailable, UsageError
-from tests.consistency.events.world import World, begin, told, values
+from tests.consistency.events.support import World, begin, told, values
 
 pytestmark = pytest.mark.runner(run=told)
 

@@ -8,7 +8,7 @@ from typing import Any
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.replica.definitions import StoreDef
-from tests.consistency.merkle.world import Network
+from tests.consistency.merkle.simulated_hosts import Network
 from tests.consistency.replica.replica_tools import Town
 
 

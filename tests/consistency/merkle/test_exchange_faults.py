@@ -14,7 +14,7 @@ from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.transfer import SyncStep
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.core.errors import UsageError
-from tests.consistency.merkle.world import Pair, SmallReplica
+from tests.consistency.merkle.simulated_hosts import Pair, SmallReplica
 
 QUICK = ExchangeConfig(request_timeout_s=0.05, tries_max=30)
 

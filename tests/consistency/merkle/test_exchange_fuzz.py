@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.core.errors import UsageError
-from tests.consistency.merkle.world import Pair
+from tests.consistency.merkle.simulated_hosts import Pair
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 PLAIN = st.recursive(

@@ -13,7 +13,7 @@ from quorate.consistency.ring.rebalancer import MoverConfig
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
 from quorate.core.errors import UsageError
-from tests.consistency.ring.world import STORE, Cluster
+from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
 KIB, MIB = 1 << 10, 1 << 20
 

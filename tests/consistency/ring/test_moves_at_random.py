@@ -12,7 +12,7 @@ import random
 import pytest
 
 from quorate.consistency.ring.rebalancer import MoverConfig
-from tests.consistency.ring.world import STORE, Cluster
+from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
 SEEDS = range(100 if os.environ.get("QUORATE_SOAK") else 4)
 CONFIG = MoverConfig(anti_entropy_s=6.0, dead_after_s=20.0)

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.ring.rebalancer import MoverConfig
 from quorate.consistency.ring.repair_schedule import Maintenance
-from tests.consistency.ring.world import STORE, Cluster
+from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
 QUIET = MoverConfig(anti_entropy_s=1e6, dead_after_s=1e6)
 

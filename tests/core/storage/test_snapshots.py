@@ -23,7 +23,7 @@ from quorate.core.storage.folder import DATA_FILE
 from quorate.core.storage.generations import FIRST_GENERATION, StateGenerations
 from quorate.core.storage.snapshot_files import SnapshotStore
 from quorate.core.storage.snapshots import Manifest, check_manifest
-from tests.core.storage.sites import CHUNK_BYTES, FileSite, MemorySite, Site, send
+from tests.core.storage.snapshot_hosts import CHUNK_BYTES, FileSite, MemorySite, Site, send
 
 
 @pytest.fixture(params=["files", "memory"])

@@ -28,9 +28,9 @@ from tests.core.wire import (
     test_codec,
     test_frames,
     test_hostile,
-    test_insiders,
     test_links,
     test_mesh,
+    test_misbehaving_peers,
     test_renewal,
     test_send_queues,
 )
@@ -162,7 +162,7 @@ SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
     (forget_own_sleep, test_links.test_a_host_that_itself_slept_does_not_blame_its_links),
     (
         late_bytes,
-        test_insiders.test_a_connection_of_the_same_process_replaces_the_older_one_and_its_bytes_are_dead,
+        test_misbehaving_peers.test_a_connection_of_the_same_process_replaces_the_older_one_and_its_bytes_are_dead,
     ),
     (accept_ends, test_mesh.test_running_out_of_descriptors_is_a_pause_and_not_the_end),
     (one_lane, test_mesh.test_an_urgent_message_overtakes_fifty_megabytes),
@@ -173,14 +173,14 @@ SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
         lambda: test_mesh.test_without_tls_a_host_stays_on_loopback("0.0.0.0:0", hosts.SECRET),
     ),
     (rest_is_lost, test_frames.test_a_trickle_of_bytes_costs_no_more_than_its_length),
-    (unlimited_pieces, test_insiders.test_pieces_that_never_end_are_bounded),
+    (unlimited_pieces, test_misbehaving_peers.test_pieces_that_never_end_are_bounded),
     (
         values_unseen,
         lambda: test_codec.test_a_value_that_cannot_be_kept_is_refused_with_its_place(
             {1, 2}, "set"
         ),
     ),
-    (acks_unbounded, test_insiders.test_a_peer_that_pings_and_never_reads_is_bounded),
+    (acks_unbounded, test_misbehaving_peers.test_a_peer_that_pings_and_never_reads_is_bounded),
     (strangers_unbounded, test_hostile.test_slow_strangers_are_few_and_soon_gone),
     (
         files_read_once,
@@ -196,7 +196,7 @@ def test_an_injected_fault_is_found(
 ) -> None:
     monkeypatch.setattr(hosts, "MAX_WAIT_S", 1.0)
     before = hosts.run
-    for module in (test_mesh, test_links, test_hostile, test_insiders, test_renewal):
+    for module in (test_mesh, test_links, test_hostile, test_misbehaving_peers, test_renewal):
         monkeypatch.setattr(module, "run", lambda coroutine: before(coroutine, 2.0))
     plant(monkeypatch)
     with pytest.raises((AssertionError, TimeoutError, ProtocolError, pytest.fail.Exception)):

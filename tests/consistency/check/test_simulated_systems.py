@@ -16,7 +16,7 @@ from quorate.consistency.check.history import Event, History, Recorder, pair
 from quorate.consistency.check.models import Options, check
 from quorate.consistency.check.verdict import Verdict
 from tests.consistency.check.replicas import bounded, replicated, sessions
-from tests.consistency.check.worlds import Plan, lists, run
+from tests.consistency.check.simulated_systems import Plan, lists, run
 
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 SEEDS = st.integers(0, 1 << 30)

@@ -16,7 +16,7 @@ from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordina
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
 from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.rebalancer import Mover, MoverConfig, MoverHooks
-from tests.consistency.merkle.world import Network, SmallReplica
+from tests.consistency.merkle.simulated_hosts import Network, SmallReplica
 
 STORE = "s"
 PUSH_S = 0.05

@@ -16,7 +16,7 @@ from quorate.consistency.cache.records import (
     encode_flight,
 )
 from quorate.core.codec import encode_value
-from tests.consistency.cache.world import Work, World, told
+from tests.consistency.cache.support import Work, World, told
 
 pytestmark = pytest.mark.runner(run=told)
 
