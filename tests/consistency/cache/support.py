@@ -12,7 +12,7 @@ from tests.core.group.mini import MiniGroup
 from tests.core.group.virtual import run_virtual
 
 
-class World:
+class CacheHosts:
     """Three hosts, each with the caches of its own."""
 
     def __init__(self, mini: MiniGroup) -> None:
@@ -68,23 +68,23 @@ class Work:
         return self.values[min(number, len(self.values) - 1)]
 
 
-async def leave_nothing(world: World) -> None:
+async def leave_nothing(cluster: CacheHosts) -> None:
     """Stop, and cancel whatever an aborted scenario left running."""
     left = [task for task in asyncio.all_tasks() if task.get_name().startswith("story ")]
     for task in left:
         task.cancel()
     await asyncio.gather(*left, return_exceptions=True)
-    await world.stop()
+    await cluster.stop()
 
 
-def told(scenario: Callable[[World], Awaitable[None]]) -> None:
+def run_with_caches(scenario: Callable[[CacheHosts], Awaitable[None]]) -> None:
     async def tell() -> None:
         async with MiniGroup("abc") as mini:
-            world = World(mini)
+            cluster = CacheHosts(mini)
             try:
-                await scenario(world)
+                await scenario(cluster)
             finally:
-                await leave_nothing(world)
+                await leave_nothing(cluster)
 
     run_virtual(tell())
 

@@ -16,9 +16,9 @@ from quorate.consistency.cache.records import (
     encode_flight,
 )
 from quorate.core.codec import encode_value
-from tests.consistency.cache.support import Work, World, told
+from tests.consistency.cache.support import CacheHosts, Work, run_with_caches
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_with_caches)
 
 
 def entry(size_bytes: int = 10, *, ttl_s: float = 10, stale_s: float = 0) -> Entry:
@@ -29,7 +29,7 @@ def make(entries_max: int = 3, bytes_max: int = 1000, grace_s: float = 5) -> Ind
     return Index(entries_max=entries_max, bytes_max=bytes_max, grace_s=grace_s)
 
 
-def test_an_entry_is_due_behind_its_life_and_later_on_other_hosts() -> None:
+def test_an_entry_is_due_after_its_ttl_and_later_on_other_hosts() -> None:
     index = make()
     index.add("mine", 1, entry(), now=100, mine=True)
     index.add("other", 2, entry(), now=100, mine=False)
@@ -40,7 +40,7 @@ def test_an_entry_is_due_behind_its_life_and_later_on_other_hosts() -> None:
     assert index.take_due(115, 10) == ([("other", 2)], 0)
 
 
-def test_what_could_not_be_removed_comes_again() -> None:
+def test_a_failed_removal_is_retried() -> None:
     index = make()
     index.add("k", 1, entry(), now=0, mine=True)
     assert index.take_due(10, 10) == ([("k", 1)], 0)
@@ -48,7 +48,7 @@ def test_what_could_not_be_removed_comes_again() -> None:
     assert index.take_due(15, 10) == ([("k", 1)], 0)
 
 
-def test_what_was_used_least_recently_goes_first() -> None:
+def test_the_least_recently_used_entry_is_evicted_first() -> None:
     index = make(entries_max=3)
     for number in range(3):
         index.add(f"k{number}", number + 1, entry(), now=0, mine=True)
@@ -75,7 +75,7 @@ def test_crowding_by_another_host_is_its_own_to_clear_for_a_while() -> None:
     assert index.take_due(5, 10) == ([("a", 1)], 1)
 
 
-def test_a_clock_that_is_wrong_can_only_shorten_a_life() -> None:
+def test_a_wrong_clock_can_only_shorten_a_ttl() -> None:
     index = make()
     index.add("k", 1, entry(), now=100, mine=True, age_s=-3600)
     assert index.next_due_at() == 110
@@ -85,7 +85,7 @@ def test_a_clock_that_is_wrong_can_only_shorten_a_life() -> None:
     assert kept.born_at == 90
 
 
-def test_an_older_news_does_not_undo_a_newer_one() -> None:
+def test_an_older_notification_does_not_undo_a_newer_one() -> None:
     index = make()
     index.add("k", 7, entry(50), now=0, mine=True)
     index.add("k", 3, entry(10), now=0, mine=True)
@@ -108,68 +108,70 @@ def test_records_come_back_and_strange_bytes_are_none() -> None:
 # --- in the cluster -------------------------------------------------------------------------------
 
 
-async def test_a_value_is_not_served_behind_its_life_and_is_removed_everywhere(
-    world: World, /
+async def test_an_expired_value_is_not_served_and_is_removed_everywhere(
+    cluster: CacheHosts, /
 ) -> None:
-    a, b, c = world.open(ttl=10.0)
+    a, b, c = cluster.open(ttl=10.0)
     await a.get_or_compute("k", Work("one"))
     await b.get_or_compute("long", Work("long"), ttl=100.0)
-    await world.mini.pass_time(9)
+    await cluster.mini.pass_time(9)
     assert await c.get("k") == "one"
-    await world.mini.pass_time(1.1)
+    await cluster.mini.pass_time(1.1)
     assert await c.get("k", "none") == "none"
-    await world.settle()
+    await cluster.settle()
     assert [cache.statistics()["entries"] for cache in (a, b, c)] == [1, 1, 1]
     assert a.statistics()["expired_total"] == 1
     assert await c.get("long") == "long"
 
 
-async def test_when_the_host_that_computed_is_away_another_one_removes(world: World, /) -> None:
-    world.mini.lead("b")
-    a, b, c = world.open(ttl=10.0)
+async def test_when_the_host_that_computed_is_away_another_one_removes(
+    cluster: CacheHosts, /
+) -> None:
+    cluster.mini.lead("b")
+    a, b, c = cluster.open(ttl=10.0)
     await a.get_or_compute("k", Work("one"))
     for cache in (b, c):
         assert await cache.get("k") == "one"
-    world.mini.cut("a")
-    await world.mini.pass_time(30)
+    cluster.mini.cut("a")
+    await cluster.mini.pass_time(30)
     assert b.statistics()["entries"] == c.statistics()["entries"] == 0
-    world.mini.heal("a")
+    cluster.mini.heal("a")
 
 
-async def test_lives_differ_a_little_so_that_not_all_end_at_once(world: World, /) -> None:
-    a, _, _ = world.open(ttl=100.0, jitter_ratio=0.5)
+async def test_ttls_have_jitter(cluster: CacheHosts, /) -> None:
+    a, _, _ = cluster.open(ttl=100.0, jitter_ratio=0.5)
     for number in range(20):
         await a.get_or_compute(f"k{number}", Work(number))
-    await world.mini.pass_time(49)
+    await cluster.mini.pass_time(49)
     assert a.statistics()["entries"] == 20
-    await world.mini.pass_time(26)
+    await cluster.mini.pass_time(26)
     assert 0 < int(str(a.statistics()["entries"])) < 20
-    await world.mini.pass_time(26)
+    await cluster.mini.pass_time(26)
     assert a.statistics()["entries"] == 0
 
 
 def test_a_full_cache_gives_up_what_nobody_asked_for() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open(entries_max=4)
+    async def scenario(cluster: CacheHosts) -> None:
+        a, b, _ = cluster.open(entries_max=4)
         for number in range(4):
             await a.get_or_compute(f"k{number}", Work(number))
         assert await a.get("k0") == 0
         await a.get_or_compute("k4", Work(4))
-        await world.settle()
+        await cluster.settle()
         assert [await b.get(f"k{n}") for n in range(5)] == [0, None, 2, 3, 4]
         assert a.statistics()["evicted_total"] == 1
 
-    told(scenario)
+    run_with_caches(scenario)
 
 
 def test_an_old_entry_found_at_the_start_is_not_taken_for_new() -> None:
-    async def scenario(world: World) -> None:
-        a = world.caches["a"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
+    async def scenario(cluster: CacheHosts) -> None:
+        a = cluster.caches["a"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
         await a.get_or_compute("k", Work("old"))
         await a.close()
-        await world.mini.pass_time(60)
-        b = world.caches["b"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
+        await cluster.mini.pass_time(60)
+        b = cluster.caches["b"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
         assert await b.get("k", "none") == "none"
         assert await b.get_or_compute("k", Work("new")) == "new"
 
-    told(scenario)
+    run_with_caches(scenario)

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.cache import cache_commands as flights_module
+from quorate.consistency.cache import cache_commands
 from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.consistency.cache.cache_compute import CacheComputations
 from quorate.consistency.cache.cache_lookup import CacheReader
 from quorate.consistency.cache.index import Index
 from quorate.core.machine import commands
 from tests.consistency.cache import test_cache as scenarios
-from tests.consistency.cache import test_cache_expiry as lives
+from tests.consistency.cache import test_cache_expiry
 
 Patch = pytest.MonkeyPatch
 
@@ -30,7 +30,7 @@ def two_computations(patch: Patch) -> None:
     """A computation begins whatever the group holds."""
 
     async def take_off(self: Any, key: str, flight: Any, lease: Any, **seen: Any) -> Any:
-        encoded = flights_module.encode_flight(flight)
+        encoded = cache_commands.encode_flight(flight)
         put = commands.put("?" + key, encoded, lease.id, self._ns)
         return await self._do([], [put], len(encoded))
 
@@ -77,7 +77,7 @@ def dependencies_ignored(patch: Patch) -> None:
 
 def moved_while_computing_ignored(patch: Patch) -> None:
     """Dependencies are read when the computation ends instead of when it begins."""
-    patch.setattr(flights_module, "_unmoved", always([]))
+    patch.setattr(cache_commands, "_unmoved", always([]))
     patch.setattr(CacheReader, "is_unmoved", always(True))
 
 
@@ -93,7 +93,7 @@ Mutant = Callable[[Patch], None]
 CAUGHT: list[tuple[Mutant, Callable[[], None]]] = [
     (two_computations, scenarios.test_hundred_callers_on_three_hosts_share_one_computation),
     (lost_invalidation, scenarios.test_a_computation_that_began_before_an_invalidation_is_not_kept),
-    (lost_invalidation, scenarios.test_one_that_waits_through_an_invalidation_computes_itself),
+    (lost_invalidation, scenarios.test_a_waiter_computes_the_value_itself_after_an_invalidation),
     (served_from_here, scenarios.test_after_invalidate_returned_no_host_serves_the_old_value),
     (never_handed_over, scenarios.test_a_caller_that_is_cancelled_hands_over),
     (
@@ -101,9 +101,12 @@ CAUGHT: list[tuple[Mutant, Callable[[], None]]] = [
         scenarios.test_a_host_that_is_cut_off_is_replaced_and_two_never_compute_at_once,
     ),
     (dependencies_ignored, scenarios.test_a_value_depends_on_keys),
-    (moved_while_computing_ignored, scenarios.test_what_moved_while_it_was_computed_is_not_kept),
-    (never_too_old, lives.test_an_old_entry_found_at_the_start_is_not_taken_for_new),
-    (first_in_first_out, lives.test_a_full_cache_gives_up_what_nobody_asked_for),
+    (
+        moved_while_computing_ignored,
+        scenarios.test_a_value_whose_dependency_changed_during_its_computation_is_not_cached,
+    ),
+    (never_too_old, test_cache_expiry.test_an_old_entry_found_at_the_start_is_not_taken_for_new),
+    (first_in_first_out, test_cache_expiry.test_a_full_cache_gives_up_what_nobody_asked_for),
 ]
 
 

@@ -15,7 +15,7 @@ from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.consistency.cache.cached import Cache
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
-from tests.consistency.cache.support import World, begin, told
+from tests.consistency.cache.support import CacheHosts, begin, run_with_caches
 
 SEEDS = 400 if os.environ.get("QUORATE_SOAK") else 30
 STEPS = 80
@@ -34,8 +34,8 @@ async def pause(seconds: float) -> None:
 class Shop:
     """A changing price to cache. It also checks every guarantee."""
 
-    def __init__(self, world: World, rng: random.Random) -> None:
-        self.world = world
+    def __init__(self, cluster: CacheHosts, rng: random.Random) -> None:
+        self.cluster = cluster
         self.rng = rng
         self.price = dict.fromkeys(KEYS, 0)
         self.surely = dict.fromkeys(KEYS, 0)
@@ -92,14 +92,14 @@ class Shop:
         self.surely[key] = max(self.surely[key], price)
 
 
-async def one_life(world: World, seed: int) -> Shop:
+async def one_life(cluster: CacheHosts, seed: int) -> Shop:
     rng = random.Random(seed)
-    caches = world.open(lease_s=1.5, ttl=rng.choice((1.0, 60.0)), entries_max=rng.choice((1, 10)))
-    shop = Shop(world, rng)
+    caches = cluster.open(lease_s=1.5, ttl=rng.choice((1.0, 60.0)), entries_max=rng.choice((1, 10)))
+    shop = Shop(cluster, rng)
     calls: list[asyncio.Task[Any]] = []
     cut: str | None = None
     for _ in range(STEPS):
-        await world.mini.pass_time(rng.uniform(0.0, 0.2))
+        await cluster.mini.pass_time(rng.uniform(0.0, 0.2))
         cache, key, step = rng.choice(caches), rng.choice(KEYS), rng.random()
         if step < 0.6:
             calls.append(begin(shop.ask(cache, key)))
@@ -109,39 +109,39 @@ async def one_life(world: World, seed: int) -> Shop:
             if calls:
                 rng.choice(calls).cancel()
         elif cut is not None:
-            world.mini.heal(cut)
+            cluster.mini.heal(cut)
             cut = None
         elif step < 0.95:
             cut = rng.choice("bc")
-            world.mini.cut(cut)
+            cluster.mini.cut(cut)
         else:
-            world.mini.lead("a")
+            cluster.mini.lead("a")
     if cut is not None:
-        world.mini.heal(cut)
+        cluster.mini.heal(cut)
     await asyncio.gather(*calls, return_exceptions=True)
-    await world.mini.pass_time(5.0)
+    await cluster.mini.pass_time(5.0)
     for cache in caches:
         await shop.ask(cache, "k")
     return shop
 
 
-def lives(seeds: range) -> tuple[int, list[str]]:
+def run_seeds(seeds: range) -> tuple[int, list[str]]:
     """Return (responses, violations) over these seeds."""
     answers, broken = 0, list[str]()
     for seed in seeds:
 
-        async def scenario(world: World, seed: int = seed) -> None:
+        async def scenario(cluster: CacheHosts, seed: int = seed) -> None:
             nonlocal answers
-            shop = await one_life(world, seed)
+            shop = await one_life(cluster, seed)
             answers += shop.answers
             broken.extend(f"seed {seed}: {text}" for text in shop.broken)
 
-        told(scenario)
+        run_with_caches(scenario)
     return answers, broken
 
 
-def test_the_promises_hold_in_every_life() -> None:
-    answers, broken = lives(range(SEEDS))
+def test_the_cache_guarantees_hold_in_random_runs() -> None:
+    answers, broken = run_seeds(range(SEEDS))
     assert broken == []
     assert answers > SEEDS * 10, "there must have been something to break"
 
@@ -169,5 +169,5 @@ def two_at_once(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("plant", [lost_invalidation, read_from_here, two_at_once])
 def test_an_injected_fault_is_found(plant: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
-    _, broken = lives(range(15))
+    _, broken = run_seeds(range(15))
     assert broken

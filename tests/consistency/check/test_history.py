@@ -117,7 +117,7 @@ JSON = st.recursive(
 
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(JSON, st.dictionaries(st.integers(0, 1 << 53) | st.sampled_from("ab"), st.integers(0, 9)))
-def test_what_is_written_is_read(value: Any, versions: dict[Any, int]) -> None:
+def test_a_written_history_is_read_back(value: Any, versions: dict[Any, int]) -> None:
     event = Event("invoke", 7, 1.25, "write", "k", value, (1, 2), (9, 3), versions, None, "session")
     (again,) = read([dump(event)], [])
     for name in ("type", "process", "time", "f", "key", "value", "witness", "dot", "versions"):
@@ -145,7 +145,7 @@ def test_rubbish_is_an_error_or_a_verdict(values: list[Any], model: str, data: A
         assert verdict.text()
 
 
-def test_every_world_survives_paper() -> None:
+def test_every_generated_history_survives_serialization() -> None:
     """The verdict is the same after writing and reading."""
     for model, told in (
         ("session", sessions(3, "no-token")),
@@ -188,7 +188,7 @@ def test_a_raised_error_says_whether_it_happened() -> None:
     assert outcomes == ["fail", "fail", "fail", "unknown", "unknown"]
 
 
-def test_what_json_cannot_hold_is_refused_when_written() -> None:
+def test_a_value_that_json_cannot_hold_is_refused_when_written() -> None:
     with pytest.raises(UsageError, match="cannot be written as JSON"):
         dump(Event("invoke", 1, 1, "write", "x", b"bytes"))
 

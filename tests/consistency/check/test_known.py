@@ -36,7 +36,7 @@ def test_the_counterexample_is_refuted_too(case: Case) -> None:
     assert again.verdict == "broken", verdict.text()
 
 
-def test_every_name_has_a_judge() -> None:
+def test_every_model_name_has_a_checker() -> None:
     assert list(MODELS) == list(CHECKERS)
 
 

@@ -24,7 +24,7 @@ few = settings(max_examples=2000 if SOAK else 60, deadline=None, derandomize=not
 BOUND_MS = 40.0
 
 
-def told(model: str, history: History) -> Verdict:
+def verdict_of(model: str, history: History) -> Verdict:
     return check(model, history, Options(bound_ms=BOUND_MS))
 
 
@@ -37,7 +37,7 @@ def test_correct_stores_hold(seed: int) -> None:
         ("crdt", replicated(seed, "add")),
         ("crdt", replicated(seed, "write")),
     ):
-        verdict = told(model, history)
+        verdict = verdict_of(model, history)
         assert verdict.verdict == "held", verdict.text()
 
 
@@ -80,14 +80,14 @@ def test_a_switched_off_rule_is_found(
     found: set[str] = set()
     seeds = 0
     for seed in range(40):
-        verdict = told(model, world(seed))
+        verdict = verdict_of(model, world(seed))
         assert verdict.verdict in ("held", "broken")
         if verdict.verdict == "broken":
             seeds += 1
             found |= verdict.kinds
             example = verdict.counterexample
             assert example is not None
-            assert told(model, example).verdict == "broken", verdict.text()
+            assert verdict_of(model, example).verdict == "broken", verdict.text()
             assert len(example.operations) <= 30
     assert seeds >= 3, fault
     assert found & kinds, (fault, found)
@@ -158,7 +158,7 @@ def test_long_lists_are_checked_in_time() -> None:
 # --- what they read, they can write ---------------------------------------------------------------
 
 
-def test_a_recorder_and_a_judge_fit_together() -> None:
+def test_a_recorded_history_can_be_checked() -> None:
     clock = iter(range(100))
     recorder = Recorder(lambda: next(clock), unit="ns")
     recorder.invoke("a", "write", "x", 1)

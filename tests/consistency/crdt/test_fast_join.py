@@ -27,7 +27,9 @@ STEPS = st.lists(
 
 @pytest.mark.parametrize("kind", ["g_counter", "pn_counter"])
 @given(steps=STEPS)
-def test_both_ways_end_alike(kind: str, steps: list[tuple[str, str, int, bool]]) -> None:
+def test_the_fast_path_equals_the_full_merge(
+    kind: str, steps: list[tuple[str, str, int, bool]]
+) -> None:
     copies = {"a": crdt.new(kind), "b": crdt.new(kind)}
     quick, slow = crdt.new(kind), crdt.new(kind)
     seq = 0
@@ -77,7 +79,7 @@ def test_both_ways_end_alike(kind: str, steps: list[tuple[str, str, int, bool]])
         [2.0, 8, 0, 3, 0, 0, 5],
     ],
 )
-def test_anything_unusual_is_left_to_the_careful_way(wire: Any) -> None:
+def test_an_unusual_delta_takes_the_full_merge(wire: Any) -> None:
     counter = crdt.new("pn_counter")
     counter.operate("increment", [1], 7, 1, 1)
     before = codec.dumps(counter.wire())
@@ -85,7 +87,7 @@ def test_anything_unusual_is_left_to_the_careful_way(wire: Any) -> None:
     assert codec.dumps(counter.wire()) == before
 
 
-def test_a_first_entry_that_may_have_been_collected_is_left_to_the_careful_way() -> None:
+def test_a_possibly_collected_first_entry_takes_the_full_merge() -> None:
     wire = [2, 7, 4, 1, 0, 0, 5]
     assert crdt.new("pn_counter").merge_wire(wire, {7: 5}) is None
     assert crdt.new("pn_counter").merge_wire(wire) is None

@@ -139,12 +139,12 @@ def long_runs(levels: int, items: int) -> list[Any]:
     ],
     ids=lambda wire: repr(wire)[:60],
 )
-def test_what_nobody_wrote_is_malformed(wire: Any) -> None:
+def test_an_invalid_encoding_is_malformed(wire: Any) -> None:
     with pytest.raises(Malformed):
         decode(wire)
 
 
-def test_what_is_within_the_limits_is_read() -> None:
+def test_a_state_within_the_limits_is_read() -> None:
     assert decode(nested_map(8)).is_empty() is False
     assert len(decode(long_runs(200, 10)).value()) == 10
 

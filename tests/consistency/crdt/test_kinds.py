@@ -157,7 +157,7 @@ def test_a_key_of_a_map_has_one_kind() -> None:
     assert pair.meet() == {"key": [2]}
 
 
-def test_a_map_delta_looks_at_its_own_key_only() -> None:
+def test_a_map_delta_reads_only_its_own_key() -> None:
     pair = Pair("or_map")
     for at in range(50):
         pair.do(pair.a, "update", f"k{at}", "or_set", "add", [1])

@@ -20,7 +20,7 @@ STEPS = 80 if SOAK else 30
 
 
 @pytest.mark.parametrize("kind", sorted(KINDS))
-def test_every_kind_keeps_every_law(kind: str) -> None:
+def test_every_crdt_type_satisfies_the_merge_laws(kind: str) -> None:
     run_state_machine_as_test(
         machine_of(real(kind)),
         settings=settings(

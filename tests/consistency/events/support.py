@@ -20,8 +20,8 @@ from tests.core.group.virtual import run_virtual
 class Port:
     """One host's store: a dictionary, and updates on their way to the others."""
 
-    def __init__(self, world: World, host: MiniHost, actor: int) -> None:
-        self.world = world
+    def __init__(self, cluster: LogHosts, host: MiniHost, actor: int) -> None:
+        self.cluster = cluster
         self.host = host.name
         self.actor = actor
         self.store = "orders"
@@ -37,7 +37,7 @@ class Port:
         self._listeners: list[tuple[str, Callable[[str, str], None]]] = []
 
     def stamp(self, floor: int) -> int:
-        self._stamp = max(self._stamp, floor, self.world.now_ms << 16) + 1
+        self._stamp = max(self._stamp, floor, self.cluster.now_ms << 16) + 1
         return self._stamp
 
     async def wait_for_actor(self, timeout: float | None) -> None:
@@ -66,7 +66,7 @@ class Port:
     ) -> Awaitable[EventReceipt]:
         if self.fail is not None:
             raise self.fail
-        self.world.send(self, ("put", key, (self.stamp(0), self.actor, value)))
+        self.cluster.send(self, ("put", key, (self.stamp(0), self.actor, value)))
         return self._durable()
 
     async def _durable(self) -> EventReceipt:
@@ -90,7 +90,7 @@ class Port:
         return list(self._sets.get(key, ()))
 
     async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
-        self.world.send(self, ("add", key, element))
+        self.cluster.send(self, ("add", key, element))
 
     def saw(self, event: Event, session: Any) -> None:
         assert session is None
@@ -124,7 +124,7 @@ class Port:
         return [key for key in self._values if "\0s\0" in key]
 
 
-class World:
+class LogHosts:
     """Hosts a, b and c; what one writes reaches another when both are on the same side."""
 
     def __init__(self, mini: MiniGroup) -> None:
@@ -180,14 +180,14 @@ class World:
             await log.close()
 
 
-def told(scenario: Callable[[World], Awaitable[None]]) -> None:
+def run_with_logs(scenario: Callable[[LogHosts], Awaitable[None]]) -> None:
     async def tell() -> None:
         async with MiniGroup("abc") as mini:
-            world = World(mini)
+            cluster = LogHosts(mini)
             try:
-                await scenario(world)
+                await scenario(cluster)
             finally:
-                await world.close()
+                await cluster.close()
                 left = [t for t in asyncio.all_tasks() if t.get_name().startswith("story ")]
                 for task in left:
                     task.cancel()

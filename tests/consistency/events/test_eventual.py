@@ -7,19 +7,19 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.events import local_writer as own_module
+from quorate.consistency.events import local_writer
 from quorate.consistency.events.event import STRONG
 from quorate.consistency.events.reader import Copies, RecentIds
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
-from tests.consistency.events.support import World, begin, told, values
+from tests.consistency.events.support import LogHosts, begin, run_with_logs, values
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_with_logs)
 
 
-async def test_everybody_sees_the_same_order_once_all_is_everywhere(world: World, /) -> None:
-    logs = world.open()
+async def test_everybody_sees_the_same_order_once_all_is_everywhere(cluster: LogHosts, /) -> None:
+    logs = cluster.open()
     for number in range(60):
-        world.pass_ms(number % 3)
+        cluster.pass_ms(number % 3)
         await logs[number % 3].append(number)
     orders = [values(await log.read()) for log in logs]
     assert orders[0] == orders[1] == orders[2] == list(range(60))
@@ -28,36 +28,36 @@ async def test_everybody_sees_the_same_order_once_all_is_everywhere(world: World
     assert sorted(version.values()) == [20, 20, 20]
 
 
-async def test_appends_at_once_leave_no_gap(world: World, /) -> None:
-    a, b, _ = world.open()
+async def test_appends_at_once_leave_no_gap(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
     await asyncio.gather(*(a.append(n) for n in range(100)))
     events = await b.read()
     assert [event.number for event in events] == list(range(1, 101))
 
 
 async def test_a_minority_appends_and_its_events_take_their_place_when_it_heals(
-    world: World, /
+    cluster: LogHosts, /
 ) -> None:
-    a, _, c = world.open()
+    a, _, c = cluster.open()
     await a.append("together")
-    world.cut("c")
-    world.pass_ms(10)
+    cluster.cut("c")
+    cluster.pass_ms(10)
     await c.append("alone at ten")
-    world.pass_ms(10)
+    cluster.pass_ms(10)
     await a.append("majority at twenty")
     seen = await a.read()
     assert values(seen) == ["together", "majority at twenty"]
     cursor = a.version_of(seen)
-    world.heal()
+    cluster.heal()
     assert values(await a.read()) == ["together", "alone at ten", "majority at twenty"]
     assert values(await a.read(after=cursor)) == ["alone at ten"]
     assert values(await a.read(after=a.version_of(await a.read()))) == []
 
 
-async def test_causality_is_known_and_never_against_the_order(world: World, /) -> None:
-    a, b, c = world.open()
+async def test_causality_is_known_and_never_against_the_order(cluster: LogHosts, /) -> None:
+    a, b, c = cluster.open()
     await a.append("question")
-    world.pass_ms(-5_000)  # the clock of the answering host is behind
+    cluster.pass_ms(-5_000)  # the clock of the answering host is behind
     await b.read()
     await b.append("answer")
     await c.append("aside")
@@ -70,10 +70,10 @@ async def test_causality_is_known_and_never_against_the_order(world: World, /) -
     assert not question.happened_before(by_value["aside"]), "c had not read it"
 
 
-async def test_pages_between_stamps_and_versions(world: World, /) -> None:
-    a, b, _ = world.open()
+async def test_pages_between_stamps_and_versions(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
     for number in range(50):
-        world.pass_ms(10)
+        cluster.pass_ms(10)
         await (a, b)[number % 2].append(number)
     events = await b.read()
     assert values(await b.read(events[20].stamp, events[29].stamp)) == list(range(20, 30))
@@ -86,87 +86,87 @@ async def test_pages_between_stamps_and_versions(world: World, /) -> None:
 
 
 async def test_a_page_in_the_middle_of_a_long_log_is_not_a_walk_from_the_start(
-    world: World, /
+    cluster: LogHosts, /
 ) -> None:
-    a, _, _ = world.open()
+    a, _, _ = cluster.open()
     for number in range(2000):
-        world.pass_ms(1)
+        cluster.pass_ms(1)
         await a.append(number)
     middle = (await a.read(after={}, limit=1500))[-1].stamp
-    world.ports["a"].reads = 0
+    cluster.ports["a"].reads = 0
     assert values(await a.read(middle, limit=10)) == list(range(1499, 1509))
-    assert world.ports["a"].reads < 60
+    assert cluster.ports["a"].reads < 60
 
 
-async def test_strong_and_eventual_events_are_one_log(world: World, /) -> None:
-    a, b, _ = world.open()
+async def test_strong_and_eventual_events_are_one_log(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
     await a.append("one")
-    world.pass_ms(5)
+    cluster.pass_ms(5)
     receipt = await b.append("two", consistency="strong")
-    world.pass_ms(5)
+    cluster.pass_ms(5)
     await a.append("three")
-    await world.settle()
+    await cluster.settle()
     assert values(await b.read()) == ["one", "two", "three"]
     assert values(await b.read(level="linearizable")) == ["two"]
     assert receipt.position == (STRONG, 1)
 
 
 def test_a_host_that_comes_back_goes_on_with_its_strand() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
+    async def scenario(cluster: LogHosts) -> None:
+        a, b, _ = cluster.open()
         for number in range(9):
             await a.append(number)
-        again = world.log("a")
+        again = cluster.log("a")
         assert (await again.append(9)).event.number == 10
         assert len({event.strand for event in await b.read()}) == 1
         assert values(await b.read()) == list(range(10))
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
 async def test_a_host_that_has_not_all_of_the_store_begins_a_strand_of_its_own(
-    world: World, /
+    cluster: LogHosts, /
 ) -> None:
-    a, b, _ = world.open()
+    a, b, _ = cluster.open()
     await a.append("before")
-    world.ports["a"].whole = False
-    again = world.log("a")
+    cluster.ports["a"].whole = False
+    again = cluster.log("a")
     await again.append("after")
     assert values(await b.read()) == ["before", "after"]
     assert len({event.strand for event in await b.read()}) == 2
 
 
 def test_a_write_that_failed_leaves_no_gap() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
+    async def scenario(cluster: LogHosts) -> None:
+        a, b, _ = cluster.open()
         await a.append("one")
-        world.ports["a"].fail = StorageFull("no room")
+        cluster.ports["a"].fail = StorageFull("no room")
         for options in ({}, {"wait_for": 1}):
             with pytest.raises(StorageFull):
                 await a.append("lost", **options)  # type: ignore[arg-type]
-        world.ports["a"].fail = None
+        cluster.ports["a"].fail = None
         await a.append("two")
         assert values(await b.read()) == ["one", "two"]
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
 def test_a_write_that_may_have_happened_is_not_overwritten() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open()
+    async def scenario(cluster: LogHosts) -> None:
+        a, b, _ = cluster.open()
         await a.append("one")
-        world.ports["a"].lose_answer = True
+        cluster.ports["a"].lose_answer = True
         with pytest.raises(OutcomeUnknown):
             await a.append("maybe", wait_for=2)
         await a.append("three")
         assert values(await b.read()) == ["one", "maybe", "three"]
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
-async def test_a_retry_with_the_same_id_is_the_same_event(world: World, /) -> None:
-    a, b, _ = world.open()
-    world.ports["a"].lose_answer = True
+async def test_a_retry_with_the_same_id_is_the_same_event(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
+    cluster.ports["a"].lose_answer = True
     with pytest.raises(OutcomeUnknown):
         await a.append("pay", event_id="p1")
     again = await a.append("pay", event_id="p1")
@@ -177,37 +177,37 @@ async def test_a_retry_with_the_same_id_is_the_same_event(world: World, /) -> No
 
 
 def test_a_retry_after_a_restart_is_the_same_event() -> None:
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open()
+    async def scenario(cluster: LogHosts) -> None:
+        a, _, _ = cluster.open()
         await a.append("pay", event_id="p1")
-        restarted = world.log("a")
+        restarted = cluster.log("a")
         assert (await restarted.append("pay", event_id="p1")).repeated
         assert values(await restarted.read()) == ["pay"]
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
-def test_one_of_two_made_apart_is_left_after_the_heal() -> None:
-    async def scenario(world: World) -> None:
-        a, b, c = world.open()
-        world.cut("c")
+def test_one_of_two_duplicates_remains_after_a_partition_heals() -> None:
+    async def scenario(cluster: LogHosts) -> None:
+        a, b, c = cluster.open()
+        cluster.cut("c")
         await a.append("pay", event_id="p1")
         await c.append("pay", event_id="p1")
         await c.append("ship")
-        world.heal()
+        cluster.heal()
         for log in (a, b, c):
             assert sorted(values(await log.read())) == ["pay", "ship"]
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
-async def test_a_store_that_may_refuse_is_always_asked(world: World, /) -> None:
+async def test_a_store_that_may_refuse_is_always_asked(cluster: LogHosts, /) -> None:
     """The fast path must not bypass a store that pauses in a minority."""
 
-    a, _, _ = world.open()
+    a, _, _ = cluster.open()
     await a.append("one")
     asked: list[str] = []
-    port = world.ports["a"]
+    port = cluster.ports["a"]
     port.plain = False
     honest = port.put
 
@@ -220,13 +220,13 @@ async def test_a_store_that_may_refuse_is_always_asked(world: World, /) -> None:
     assert len(asked) == 1
 
 
-async def test_a_gap_is_not_jumped(world: World, /) -> None:
+async def test_a_gap_is_not_jumped(cluster: LogHosts, /) -> None:
     """States can arrive in any order. Events after a gap are hidden until the gap is filled."""
 
-    a, b, _ = world.open()
+    a, b, _ = cluster.open()
     for number in range(3):
         await a.append(number)
-    port, (event, *_) = world.ports["b"], await b.read()
+    port, (event, *_) = cluster.ports["b"], await b.read()
     key = f"order:7\0e\0{event.strand}\0{2:012d}"
     kept = port._values.pop(key)  # pyright: ignore[reportPrivateUsage]
     assert values(await b.read()) == [0]
@@ -235,8 +235,8 @@ async def test_a_gap_is_not_jumped(world: World, /) -> None:
     assert values(await b.read()) == [0, 1, 2]
 
 
-async def test_a_watch_gives_each_event_once_late_ones_too(world: World, /) -> None:
-    a, b, c = world.open()
+async def test_a_watch_gives_each_event_once_late_ones_too(cluster: LogHosts, /) -> None:
+    a, b, c = cluster.open()
     await a.append(1)
     seen: list[Any] = []
 
@@ -247,15 +247,15 @@ async def test_a_watch_gives_each_event_once_late_ones_too(world: World, /) -> N
                 return
 
     following = begin(follow())
-    await world.settle()
-    world.cut("c")
+    await cluster.settle()
+    cluster.cut("c")
     await c.append(2)
-    world.pass_ms(50)
+    cluster.pass_ms(50)
     await a.append(3)
-    await world.settle()
+    await cluster.settle()
     assert seen == [1, 3]
-    world.heal()
-    await world.settle()
+    cluster.heal()
+    await cluster.settle()
     assert seen == [1, 3, 2], "it comes when it comes"
     await a.append(4, consistency="strong")
     await a.append(5)
@@ -285,21 +285,21 @@ def copies_are_shown(patch: pytest.MonkeyPatch) -> None:
 
 
 def number_used_before_it_is_written(patch: pytest.MonkeyPatch) -> None:
-    honest = own_module.OwnStrand._numbered  # pyright: ignore[reportPrivateUsage]
+    honest = local_writer.OwnStrand._numbered  # pyright: ignore[reportPrivateUsage]
 
     def numbered(self: Any, event: Any) -> Any:
         made = honest(self, event)
         self._used(made)
         return made
 
-    patch.setattr(own_module.OwnStrand, "_numbered", numbered)
+    patch.setattr(local_writer.OwnStrand, "_numbered", numbered)
 
 
 def doubt_forgotten(patch: pytest.MonkeyPatch) -> None:
     def forget(self: Any, made: Any, options: Any) -> None:
         return None
 
-    patch.setattr(own_module.OwnStrand, "_doubt", forget)
+    patch.setattr(local_writer.OwnStrand, "_doubt", forget)
 
 
 def strand_of_the_actor_alone(patch: pytest.MonkeyPatch) -> None:
@@ -308,12 +308,12 @@ def strand_of_the_actor_alone(patch: pytest.MonkeyPatch) -> None:
     def go_on(self: Any, name: str) -> None:
         self.name = name
 
-    patch.setattr(own_module.OwnStrand, "_go_on", go_on)
+    patch.setattr(local_writer.OwnStrand, "_go_on", go_on)
 
 
 MUTANTS = [
     (retry_appends_again, test_a_retry_after_a_restart_is_the_same_event),
-    (copies_are_shown, test_one_of_two_made_apart_is_left_after_the_heal),
+    (copies_are_shown, test_one_of_two_duplicates_remains_after_a_partition_heals),
     (number_used_before_it_is_written, test_a_write_that_failed_leaves_no_gap),
     (doubt_forgotten, test_a_write_that_may_have_happened_is_not_overwritten),
     (strand_of_the_actor_alone, test_a_host_that_comes_back_goes_on_with_its_strand),

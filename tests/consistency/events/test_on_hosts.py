@@ -31,7 +31,7 @@ async def everywhere(hosts: list[Host], log: str, events: int) -> None:
     await asyncio.gather(*(here(host) for host in hosts))
 
 
-async def test_a_log_lives_through_restarts_and_reads_the_same_everywhere() -> None:
+async def test_a_log_survives_restarts_and_reads_the_same_everywhere() -> None:
     async with VirtualCluster.local(3, **SETTINGS) as cluster:
         a, b, c = cluster.hosts.values()
         logs = [host.store("orders").events("order:7") for host in (a, b, c)]

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.consistency.events import fold_runner as rebuilding_module
+from quorate.consistency.events import fold_runner
 from quorate.consistency.events import folds as folds_module
 from quorate.consistency.events.event import STRONG, Event, Keys
 from quorate.consistency.events.folds import (
@@ -26,9 +26,9 @@ from quorate.consistency.events.folds import (
 )
 from quorate.core.errors import Unreadable
 from quorate.core.machine import commands
-from tests.consistency.events.support import EMPTY, World, told, total, values
+from tests.consistency.events.support import EMPTY, LogHosts, run_with_logs, total, values
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_with_logs)
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 
@@ -38,21 +38,21 @@ def folded(log: Any) -> int:
 
 
 def test_any_version_can_be_rebuilt() -> None:
-    async def scenario(world: World) -> None:
-        a, b, _ = world.open(consistency="strong", snapshot_every=10)
+    async def scenario(cluster: LogHosts) -> None:
+        a, b, _ = cluster.open(consistency="strong", snapshot_every=10)
         for number in range(1, 48):
             await a.append(number)
-        await world.settle()
+        await cluster.settle()
         for at in (47, 1, 13, 40, 0, 30):
             state = await b.rebuild(total, EMPTY, at=at)
             assert state["order"] == list(range(1, at + 1)), at
         assert (await b.rebuild(total, EMPTY))["sum"] == sum(range(1, 48))
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
-async def test_a_second_rebuild_reads_only_what_is_new(world: World, /) -> None:
-    a, b, _ = world.open(snapshot_every=10)
+async def test_a_second_rebuild_reads_only_what_is_new(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(snapshot_every=10)
     for number in range(95):
         await a.append(number)
     await a.rebuild(total, EMPTY)
@@ -65,14 +65,14 @@ async def test_a_second_rebuild_reads_only_what_is_new(world: World, /) -> None:
     assert folded(b) == 5, "another host uses the snapshot too"
 
 
-async def test_an_event_that_cannot_be_read_is_left_out_and_told_and_nothing_is_kept_of_it(
-    world: World, /
+async def test_an_unreadable_event_is_skipped_reported_and_not_snapshotted(
+    cluster: LogHosts, /
 ) -> None:
-    a, b, _ = world.open(consistency="strong", snapshot_every=10)
+    a, b, _ = cluster.open(consistency="strong", snapshot_every=10)
     for number in range(1, 31):
         await a.append(number)
-    await world.settle()
-    port = world.ports["b"]
+    await cluster.settle()
+    port = cluster.ports["b"]
     key = Keys(a.name).event(STRONG, 5)
     row = port.group.machine.kv_get(key, "e:orders")
     assert row is not None
@@ -95,25 +95,25 @@ async def test_an_event_that_cannot_be_read_is_left_out_and_told_and_nothing_is_
 
 
 def test_a_late_event_is_folded_in_its_place() -> None:
-    async def scenario(world: World) -> None:
-        a, _, c = world.open(snapshot_every=5)
+    async def scenario(cluster: LogHosts) -> None:
+        a, _, c = cluster.open(snapshot_every=5)
         for number in range(10):
-            world.pass_ms(10)
+            cluster.pass_ms(10)
             await a.append(number)
-        world.cut("c")
+        cluster.cut("c")
         await c.append(1000)
         for number in range(10, 30):
-            world.pass_ms(10)
+            cluster.pass_ms(10)
             await a.append(number)
         before = await a.rebuild(total, EMPTY)
         assert before["order"] == list(range(30))
-        world.heal()
+        cluster.heal()
         after = await a.rebuild(total, EMPTY)
         assert after["order"] == [*range(10), 1000, *range(10, 30)]
         stamp = (await a.read())[-1].stamp
         assert (await a.rebuild(total, EMPTY, at=stamp))["order"] == after["order"]
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
 def test_a_changed_fold_is_not_fed_an_old_state() -> None:
@@ -123,8 +123,8 @@ def test_a_changed_fold_is_not_fed_an_old_state() -> None:
     def second(state: Any, event: Event) -> Any:
         return state + 10 * event.value
 
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open(snapshot_every=5)
+    async def scenario(cluster: LogHosts) -> None:
+        a, _, _ = cluster.open(snapshot_every=5)
         for _ in range(20):
             await a.append(1)
         assert await a.rebuild(first, 0, name="sum") == 20
@@ -135,37 +135,37 @@ def test_a_changed_fold_is_not_fed_an_old_state() -> None:
         assert await a.rebuild(first, 0, name="sum") == 20
         assert folded(a) == 80, "its own one is used"
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
 def test_strong_and_all_are_two_views_of_one_fold() -> None:
-    async def scenario(world: World) -> None:
-        a, _, _ = world.open(snapshot_every=2)
+    async def scenario(cluster: LogHosts) -> None:
+        a, _, _ = cluster.open(snapshot_every=2)
         for number in range(10):
             await a.append(number, consistency="strong" if number % 2 else "eventual")
         assert (await a.rebuild(total, EMPTY))["order"] == list(range(10))
         strong = await a.rebuild(total, EMPTY, level="linearizable")
         assert strong["order"] == [1, 3, 5, 7, 9]
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
-async def test_broken_snapshots_cost_time_and_nothing_else(world: World, /) -> None:
-    a, _, _ = world.open(snapshot_every=5)
+async def test_broken_snapshots_cost_time_and_nothing_else(cluster: LogHosts, /) -> None:
+    a, _, _ = cluster.open(snapshot_every=5)
     for number in range(20):
         await a.append(number)
     await a.rebuild(total, EMPTY)
-    assert world.ports["a"].snapshot_keys
-    for port in world.ports.values():
+    assert cluster.ports["a"].snapshot_keys
+    for port in cluster.ports.values():
         port.break_snapshots()
     assert (await a.rebuild(total, EMPTY))["order"] == list(range(20))
 
 
-async def test_a_state_that_cannot_be_kept_is_computed_anew(world: World, /) -> None:
+async def test_a_state_that_cannot_be_stored_is_recomputed(cluster: LogHosts, /) -> None:
     def collect(state: Any, event: Event) -> Any:
         return {*(state or ()), event.value}
 
-    a, _, _ = world.open(snapshot_every=5)
+    a, _, _ = cluster.open(snapshot_every=5)
     for number in range(20):
         await a.append(number)
     assert await a.rebuild(collect) == set(range(20))
@@ -173,12 +173,12 @@ async def test_a_state_that_cannot_be_kept_is_computed_anew(world: World, /) -> 
     assert int(str(a.statistics()["snapshots_not_kept_total"])) > 0
 
 
-async def test_a_fold_may_change_the_state_it_is_given(world: World, /) -> None:
+async def test_a_fold_may_change_the_state_it_is_given(cluster: LogHosts, /) -> None:
     def append(state: list[Any], event: Event) -> list[Any]:
         state.append(event.value)
         return state
 
-    a, _, _ = world.open(snapshot_every=3)
+    a, _, _ = cluster.open(snapshot_every=3)
     start: list[Any] = []
     for number in range(10):
         await a.append(number)
@@ -260,24 +260,24 @@ def test_a_fold_has_one_name_as_long_as_it_is_the_same() -> None:
     )
 )
 def test_whatever_happens_a_rebuild_is_a_fold_of_what_is_read(steps: list[tuple[str, str]]) -> None:
-    async def scenario(world: World) -> None:
-        logs = dict(zip("abc", world.open(snapshot_every=3), strict=True))
+    async def scenario(cluster: LogHosts) -> None:
+        logs = dict(zip("abc", cluster.open(snapshot_every=3), strict=True))
         for number, (host, step) in enumerate(steps):
-            world.pass_ms(1)
+            cluster.pass_ms(1)
             if step == "append":
                 await logs[host].append(number)
             elif step == "cut":
-                world.cut(host)
+                cluster.cut(host)
             elif step == "heal":
-                world.heal()
+                cluster.heal()
             rebuilt = await logs[host].rebuild(total, EMPTY)
             assert rebuilt["order"] == values(await logs[host].read())
-        world.heal()
+        cluster.heal()
         orders = [values(await log.read()) for log in logs.values()]
         assert orders[0] == orders[1] == orders[2]
         assert len(orders[0]) == sum(step == "append" for _, step in steps)
 
-    told(scenario)
+    run_with_logs(scenario)
 
 
 # --- injected bugs --------------------------------------------------------------------------------
@@ -294,7 +294,7 @@ def one_name_for_all_folds(patch: pytest.MonkeyPatch) -> None:
     def same(*_: Any, **__: Any) -> str:
         return "fold"
 
-    patch.setattr(rebuilding_module.folds, "fold_id", same)
+    patch.setattr(fold_runner.folds, "fold_id", same)
 
 
 MUTANTS = [

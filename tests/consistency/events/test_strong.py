@@ -9,17 +9,19 @@ import pytest
 
 from quorate.consistency.events.event import VersionConflict
 from quorate.core.errors import LimitExceeded, NotCommitted, Unavailable, UsageError
-from tests.consistency.events.support import World, begin, told, values
+from tests.consistency.events.support import LogHosts, begin, run_with_logs, values
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_with_logs)
 
 
-async def test_versions_are_dense_and_the_order_is_the_same_everywhere(world: World, /) -> None:
-    logs = world.open(consistency="strong")
+async def test_versions_are_dense_and_the_order_is_the_same_everywhere(
+    cluster: LogHosts, /
+) -> None:
+    logs = cluster.open(consistency="strong")
     appends = [logs[n % 3].append(n) for n in range(200)]
     receipts = await asyncio.gather(*appends)
     assert sorted(receipt.version for receipt in receipts) == list(range(1, 201))
-    await world.settle()
+    await cluster.settle()
     orders = [values(await log.read()) for log in logs]
     assert orders[0] == orders[1] == orders[2]
     assert sorted(orders[0]) == list(range(200))
@@ -29,23 +31,23 @@ async def test_versions_are_dense_and_the_order_is_the_same_everywhere(world: Wo
     assert batches < 60, "those that wait together travel together"
 
 
-async def test_an_event_says_who_when_and_why(world: World, /) -> None:
-    a, b, _ = world.open(consistency="strong")
+async def test_an_event_records_its_author_time_and_cause(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong")
     first = await a.append("placed", correlation_id="req-1", by="ann")
     await b.read()
     second = await b.append({"paid": 7}, by="bob")
     events = await a.read()
     assert [e.by for e in events] == ["ann", "bob"]
     assert (events[0].correlation_id, events[0].host, events[0].actor) == ("req-1", "a", 1)
-    assert events[0].at_ms == world.now_ms
+    assert events[0].at_ms == cluster.now_ms
     assert events[0].happened_before(events[1])
     assert not events[1].happened_before(events[0])
     assert (first.position, second.version) == (("strong", 1), 2)
     assert first.term is not None and first.index is not None
 
 
-async def test_pages_by_version(world: World, /) -> None:
-    a, b, _ = world.open(consistency="strong")
+async def test_pages_by_version(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong")
     for number in range(1, 11):
         await a.append(number)
     assert values(await b.read(4, 6)) == [4, 5, 6]
@@ -55,8 +57,8 @@ async def test_pages_by_version(world: World, /) -> None:
     assert await b.version() == 10
 
 
-async def test_an_append_on_condition_of_a_version(world: World, /) -> None:
-    a, b, c = world.open(consistency="strong")
+async def test_an_append_on_condition_of_a_version(cluster: LogHosts, /) -> None:
+    a, b, c = cluster.open(consistency="strong")
     await a.append("one", expected_version=0)
     with pytest.raises(VersionConflict) as conflict:
         await b.append("other one", expected_version=0)
@@ -67,8 +69,8 @@ async def test_an_append_on_condition_of_a_version(world: World, /) -> None:
     assert await a.version() == 2
 
 
-async def test_the_same_event_id_is_the_same_append(world: World, /) -> None:
-    a, b, _ = world.open(consistency="strong")
+async def test_the_same_event_id_is_the_same_append(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong")
     first = await a.append("pay", event_id="payment-1")
     again = await b.append("pay", event_id="payment-1")
     assert (again.version, again.repeated, first.repeated) == (1, True, False)
@@ -78,37 +80,37 @@ async def test_the_same_event_id_is_the_same_append(world: World, /) -> None:
     assert values(await a.read()) == ["pay", "ship"]
 
 
-async def test_an_append_whose_answer_was_lost_is_not_made_twice(world: World, /) -> None:
-    a, b, _ = world.open(consistency="strong")
+async def test_an_append_whose_answer_was_lost_is_not_made_twice(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong")
     await a.append("first")
-    await world.settle()
-    world.mini.lead("b")
+    await cluster.settle()
+    cluster.mini.lead("b")
     lost = begin(a.append("pay", event_id="p", timeout=0.5))
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    world.mini.cut("a")
+    cluster.mini.cut("a")
     with pytest.raises(Unavailable):
         await lost
-    world.mini.heal("a")
+    cluster.mini.heal("a")
     await a.append("pay", event_id="p")
     assert values(await b.read()) == ["first", "pay"]
 
 
-async def test_a_minority_appends_nothing_strongly_and_says_so(world: World, /) -> None:
-    world.mini.lead("b")
-    a, b, _ = world.open(consistency="strong")
+async def test_a_strong_append_fails_in_a_minority(cluster: LogHosts, /) -> None:
+    cluster.mini.lead("b")
+    a, b, _ = cluster.open(consistency="strong")
     await b.append("one")
-    world.mini.cut("a")
+    cluster.mini.cut("a")
     with pytest.raises(Unavailable):
         await a.append("two", timeout=0.5)
     with pytest.raises(NotCommitted):
         await a.read(timeout=0.5)
     assert values(await a.read(level="local")) == ["one"]
-    world.mini.heal("a")
+    cluster.mini.heal("a")
 
 
-async def test_a_watch_goes_on_where_it_was(world: World, /) -> None:
-    a, b, _ = world.open(consistency="strong")
+async def test_a_watch_goes_on_where_it_was(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong")
     for number in range(5):
         await a.append(number)
     seen: list[Any] = []
@@ -130,19 +132,19 @@ async def test_a_watch_goes_on_where_it_was(world: World, /) -> None:
     assert seen == [0, 1, 2, 3, 4, 5, 6]
 
 
-async def test_a_watch_from_now_on_starts_behind_what_is_there(world: World, /) -> None:
-    a, b, _ = world.open(consistency="strong")
+async def test_a_watch_from_now_on_starts_behind_what_is_there(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong")
     await a.append("old")
     watch = b.watch()
     first = begin(anext(watch))
-    await world.settle()
+    await cluster.settle()
     await a.append("new")
     assert (await first).value == "new"
     await watch.aclose()
 
 
-async def test_wrong_words_are_refused_and_nothing_is_appended(world: World, /) -> None:
-    a, _, _ = world.open(consistency="strong")
+async def test_wrong_words_are_refused_and_nothing_is_appended(cluster: LogHosts, /) -> None:
+    a, _, _ = cluster.open(consistency="strong")
     for wrong in (
         {"consistency": "maybe"},
         {"expected_version": -1},
@@ -165,5 +167,5 @@ async def test_wrong_words_are_refused_and_nothing_is_appended(world: World, /) 
             await a.read(**read)  # type: ignore[arg-type]
     for name in ("", "a\0b", 7):
         with pytest.raises(UsageError):
-            world.log("a", name)  # type: ignore[arg-type]
+            cluster.log("a", name)  # type: ignore[arg-type]
     assert await a.version() == 0

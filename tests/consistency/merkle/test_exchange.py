@@ -22,7 +22,7 @@ def differ(pair: Pair, count: int, keys: int) -> None:
         side.put("s", f"key-{number * 997 % keys}", f"changed value {number}")
 
 
-def test_equal_replicas_say_so_in_two_round_trips() -> None:
+def test_equal_replicas_finish_in_two_round_trips() -> None:
     pair = Pair()
     pair.fill(5_000)
     report = pair.sync()
@@ -85,7 +85,7 @@ def test_a_mostly_empty_side_lists_no_more_than_it_has() -> None:
     assert listed < 0.15 * 20_000 * 120
 
 
-def test_no_message_is_longer_than_a_chunk_and_few_are_on_their_way() -> None:
+def test_messages_are_bounded_in_size_and_in_number_in_flight() -> None:
     pair = Pair()
     for number in range(3_000):
         pair.b.put_entry("s", f"key-{number}", [1, 9, number + 1, "x" * 2_000])
@@ -135,7 +135,7 @@ def test_only_the_partitions_that_were_asked_for_are_compared() -> None:
     assert pair.sync(partitions=[]).complete
 
 
-def test_stores_that_one_side_does_not_know_are_followed_or_told() -> None:
+def test_stores_unknown_to_one_side_are_followed_or_reported() -> None:
     pair = Pair()
     pair.a.put("only-a", "k", 1)
     pair.b.put("only-b", "k", 2)

@@ -93,7 +93,7 @@ def test_a_peer_that_is_silent_ends_it_by_the_deadline() -> None:
     assert report.why == "the round took too long" and report.took_s == pytest.approx(5, 0.01)
 
 
-def test_answers_of_another_life_or_of_nobody_are_ignored() -> None:
+def test_answers_to_another_incarnation_or_to_no_request_are_ignored() -> None:
     pair = Pair()
     pair.fill(10)
     late = {"type": "st", "k": "ae", "s": 12, "n": 1, "o": "answer"}
@@ -106,7 +106,7 @@ def test_answers_of_another_life_or_of_nobody_are_ignored() -> None:
 
 
 @pytest.mark.parametrize("full", ["a", "b"])
-def test_a_full_disk_is_no_complete_exchange(full: str) -> None:
+def test_a_full_disk_leaves_the_exchange_incomplete(full: str) -> None:
     pair = Pair()
     pair.fill(50)
     pair.a.put("s", "key-1", 1)

@@ -56,7 +56,7 @@ def values(split: Split, host: str) -> dict[str, Any]:
     return {key: split.town[host].get(key) for key in replica.keys("s") if key != "both-7"}
 
 
-def test_what_an_exchange_brought_survives_power_loss() -> None:
+def test_exchanged_states_survive_power_loss() -> None:
     split = diverged()
     assert split.sync().complete
     before = values(split, "a")
@@ -86,7 +86,7 @@ def test_an_exchange_mends_what_the_log_forgot_and_its_vector_is_adopted() -> No
 
 
 @pytest.mark.parametrize("asker", ["a", "b"])
-def test_what_waits_for_the_disk_leaves_with_no_exchange(asker: str) -> None:
+def test_an_exchange_sends_no_unsynced_update(asker: str) -> None:
     """A crash would give its number to another update, and two would have one name."""
     split = Split()
     town = split.town

@@ -50,7 +50,7 @@ def test_the_order_of_changes_and_the_moments_of_looking_do_not_matter(
 
 @settings(max_examples=300 if SOAK else 40, deadline=None, derandomize=not SOAK)
 @given(TOGGLES)
-def test_what_is_added_and_taken_out_again_leaves_nothing(toggles: list[tuple[int, int]]) -> None:
+def test_adding_and_removing_a_key_restores_the_tree(toggles: list[tuple[int, int]]) -> None:
     tree = tree_of(toggles + toggles)
     assert tree.root() == 0 and not any(tree.level(4))
     assert all(tree.is_empty(partition) for partition in range(256))

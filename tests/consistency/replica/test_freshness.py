@@ -20,7 +20,7 @@ def test_of_a_lost_folder_those_answer_who_have_something_of_it() -> None:
     assert knowledge.orphans([OWN]) == {LOST: 9}, "host a lives in another folder now"
 
 
-def test_a_host_is_as_fresh_as_what_it_has_of_all_that_was_told() -> None:
+def test_freshness_follows_the_announced_updates_that_a_host_has() -> None:
     seen: dict[int, int] = {NEW: 2}
     now = [10.0]
     freshness = Freshness(seen, lambda: now[0])

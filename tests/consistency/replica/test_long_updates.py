@@ -50,7 +50,7 @@ def test_a_long_insert_travels_in_short_messages_and_appears_at_once() -> None:
     assert len(town.digests()) == 1
 
 
-def test_what_had_come_when_the_link_broke_is_not_pushed_again() -> None:
+def test_chunks_received_before_a_link_broke_are_not_resent() -> None:
     town = Town("a", "b", config=SMALL)
     town.pass_time(0.1)
     insert(town, "a", TEXT)

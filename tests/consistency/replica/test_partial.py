@@ -38,7 +38,7 @@ def test_an_update_goes_to_the_owners_only() -> None:
     assert town["a"].replica.log.statistics()["retained_records"] == 0
 
 
-def test_a_new_owner_is_told_everything_that_is_kept() -> None:
+def test_a_new_owner_is_sent_all_retained_updates() -> None:
     ring = Ring.of(1, ("a", "b"))
     town = Town("a", "b", "c", definitions=(StoreDef("s", replicas=2),), ring=ring)
     town.pass_time(0.1)
@@ -132,7 +132,7 @@ def test_an_older_copy_of_the_folder_becomes_another_actor() -> None:
     assert town["b"].get("k") == 2
 
 
-def test_a_store_that_is_said_to_be_lww_later_shows_one_value() -> None:
+def test_a_store_declared_lww_later_shows_one_value() -> None:
     town = Town("a", "b")
     town.pass_time(0.1)
     town.part("a", "b")
@@ -149,7 +149,7 @@ def test_a_store_that_is_said_to_be_lww_later_shows_one_value() -> None:
     assert town["a"].get("k", store="late") == 2
 
 
-def test_what_was_absorbed_before_a_crash_is_not_taken_for_collected() -> None:
+def test_a_state_absorbed_before_a_crash_is_not_mistaken_for_collected() -> None:
     """The cut on disk may cover what an exchange brought while the partition was not whole here."""
     town = Town("a", "b", "c")
     town["a"].put("old", 1)
@@ -196,7 +196,7 @@ def test_an_older_ring_than_what_was_dropped_is_not_believed() -> None:
     assert town["c"].replica.ring == later
 
 
-def test_who_told_everything_by_a_ring_keeps_to_it_after_a_restart() -> None:
+def test_a_sender_keeps_to_its_ring_after_a_restart() -> None:
     ring = Ring.of(1, ("a", "b"))
     town = Town("a", "b", "c", definitions=(StoreDef("s", replicas=2),), ring=ring)
     town.pass_time(0.1)

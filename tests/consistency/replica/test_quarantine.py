@@ -49,7 +49,9 @@ def add(town: Town, host: str, item: str) -> None:
     known(to_all=False)
 
 
-def test_an_update_of_a_later_version_is_set_aside_told_on_both_sides_and_read_later() -> None:
+def test_an_update_of_a_later_version_is_quarantined_reported_on_both_sides_and_read_later() -> (
+    None
+):
     town = Town("a", "b")
     town.pass_time(0.1)
     town["a"].put("before", 1)
@@ -84,7 +86,7 @@ def test_an_update_of_a_later_version_is_set_aside_told_on_both_sides_and_read_l
     assert town["b"].get("new") == ["x", "y"]
 
 
-def test_a_state_of_an_exchange_is_set_aside_alone() -> None:
+def test_an_exchange_quarantines_only_the_unreadable_state() -> None:
     town = Town("a", "b")
     town.pass_time(0.1)
     town.part("a", "b")
@@ -109,7 +111,7 @@ def test_a_state_of_an_exchange_is_set_aside_alone() -> None:
     assert town["b"].replica.read("s", "new") is not None
 
 
-def test_what_is_kept_unread_is_never_told_to_be_gone() -> None:
+def test_a_quarantined_state_is_never_reported_as_collected() -> None:
     """After it had collected a tombstone, a host takes what is not there for deleted."""
     town = Town("a", "b")
     town.pass_time(0.1)
@@ -125,7 +127,7 @@ def test_what_is_kept_unread_is_never_told_to_be_gone() -> None:
     assert not town["b"].replica.merger.is_dead("s", "new", state)
 
 
-def test_what_is_no_state_at_all_is_refused() -> None:
+def test_a_malformed_state_is_refused() -> None:
     town = Town("a", "b")
     with pytest.raises(UsageError):
         town["b"].replica.absorb([["s", "k"]], lambda result: None)

@@ -100,7 +100,7 @@ def test_states_on_disk_need_no_log() -> None:
     assert [town[h].get("k1") for h in "abc"] == ["new"] * 3
 
 
-def test_concurrent_writes_are_resolved_alike_and_told() -> None:
+def test_concurrent_writes_are_resolved_alike_and_reported() -> None:
     town = Town("a", "b", "c")
     town.pass_time(0.1)
     town.isolate("a")
@@ -117,7 +117,7 @@ def test_concurrent_writes_are_resolved_alike_and_told() -> None:
     assert len(town.digests()) == 1
 
 
-def test_a_message_that_is_lost_is_told_again() -> None:
+def test_a_lost_message_is_resent() -> None:
     town = Town("a", "b", "c")
     town.pass_time(0.1)
     lost: list[object] = []
@@ -317,7 +317,7 @@ def test_freshness_is_measured_by_progress() -> None:
     assert town["a"].replica.freshness.lag(hosts, later) == 1
 
 
-def test_updates_of_one_key_in_one_turn_are_told_once() -> None:
+def test_updates_of_one_key_in_one_turn_are_sent_once() -> None:
     town = Town("a", "b", "c")
     town.pass_time(0.1)
     replica = town["a"].replica
@@ -352,7 +352,7 @@ def test_hosts_that_all_began_behind_write_again_over_what_they_stamped_before()
     assert [town[host].get("k") for host in "abc"] == [2, 2, 2]
 
 
-def test_who_was_told_that_a_key_is_dead_remembers_it() -> None:
+def test_a_replica_remembers_a_reported_deletion() -> None:
     """Two hosts of four have let it go, one of them only because it was told."""
     town = Town("a", "b", "c")
     town["a"].put("k", 1)

@@ -103,7 +103,7 @@ def test_whatever_happens_one_change_runs_at_a_time_and_epochs_grow(seed: int) -
         ring = after
 
 
-class Desk:
+class CoordinatorHarness:
     """A coordinator with a clock, whose proposals are written at once."""
 
     def __init__(self) -> None:
@@ -130,38 +130,38 @@ class Desk:
         return rings
 
 
-def test_a_life_of_a_cluster() -> None:
-    desk = Desk()
-    assert desk.beat(10) == [Ring.of(1, "abc")]
-    desk.coordinator.on_members("abcd")
-    assert desk.beat(10) == []  # d was never heard
-    assert desk.beat(10, "abcd") == [Ring.of(2, "abcd", "abc"), Ring.of(3, "abcd")]
-    assert desk.beat(58, "abd") == []
-    assert desk.beat(5, "abd") == [Ring.of(4, "abd", "abcd"), Ring.of(5, "abd")]
-    assert desk.beat(5, "abcd") == [Ring.of(6, "abcd", "abd"), Ring.of(7, "abcd")]
-    assert desk.beat(5, "abcd", leaving="b") == [Ring.of(8, "acd", "abcd"), Ring.of(9, "acd")]
-    assert desk.beat(70, "acd") == []  # b is shut down; it is still a member of the group
-    assert desk.beat(5, "abcd")[-1] == Ring.of(11, "abcd")
+def test_the_coordinator_follows_a_cluster_through_its_membership_changes() -> None:
+    harness = CoordinatorHarness()
+    assert harness.beat(10) == [Ring.of(1, "abc")]
+    harness.coordinator.on_members("abcd")
+    assert harness.beat(10) == []  # d was never heard
+    assert harness.beat(10, "abcd") == [Ring.of(2, "abcd", "abc"), Ring.of(3, "abcd")]
+    assert harness.beat(58, "abd") == []
+    assert harness.beat(5, "abd") == [Ring.of(4, "abd", "abcd"), Ring.of(5, "abd")]
+    assert harness.beat(5, "abcd") == [Ring.of(6, "abcd", "abd"), Ring.of(7, "abcd")]
+    assert harness.beat(5, "abcd", leaving="b") == [Ring.of(8, "acd", "abcd"), Ring.of(9, "acd")]
+    assert harness.beat(70, "acd") == []  # b is shut down; it is still a member of the group
+    assert harness.beat(5, "abcd")[-1] == Ring.of(11, "abcd")
 
 
 def test_a_new_leader_blames_nobody_and_waits_for_itself() -> None:
-    desk = Desk()
-    desk.beat(5)
-    desk.coordinator.on_leader(False)
-    assert desk.beat(100, "ab") == []
-    desk.coordinator.on_leader(True)
-    assert desk.beat(58, "ab") == []
-    assert desk.beat(5, "ab")[0].hosts == ("a", "b")
+    harness = CoordinatorHarness()
+    harness.beat(5)
+    harness.coordinator.on_leader(False)
+    assert harness.beat(100, "ab") == []
+    harness.coordinator.on_leader(True)
+    assert harness.beat(58, "ab") == []
+    assert harness.beat(5, "ab")[0].hosts == ("a", "b")
 
 
 def test_a_new_leader_waits_for_reports_even_with_a_short_timeout() -> None:
-    desk = Desk()
-    desk.coordinator.config = CoordinatorConfig(dead_after_s=3)
-    desk.beat(5)
-    desk.coordinator.on_leader(False)
-    desk.coordinator.on_leader(True)
-    assert desk.beat(2, "ab") == []
-    assert [ring.hosts for ring in desk.beat(10, "ab")] == [("a", "b")] * 2
+    harness = CoordinatorHarness()
+    harness.coordinator.config = CoordinatorConfig(dead_after_s=3)
+    harness.beat(5)
+    harness.coordinator.on_leader(False)
+    harness.coordinator.on_leader(True)
+    assert harness.beat(2, "ab") == []
+    assert [ring.hosts for ring in harness.beat(10, "ab")] == [("a", "b")] * 2
 
 
 def test_a_move_to_hosts_that_were_all_removed_goes_on_to_the_members() -> None:
@@ -170,25 +170,25 @@ def test_a_move_to_hosts_that_were_all_removed_goes_on_to_the_members() -> None:
 
 
 def test_a_coordinator_that_slept_blames_nobody() -> None:
-    desk = Desk()
-    desk.beat(5)
-    desk.queue.run_until(desk.queue.now + 300)  # stopped and resumed
-    assert desk.beat(50, "a") == []
-    assert len(desk.beat(20, "a")) >= 1
+    harness = CoordinatorHarness()
+    harness.beat(5)
+    harness.queue.run_until(harness.queue.now + 300)  # stopped and resumed
+    assert harness.beat(50, "a") == []
+    assert len(harness.beat(20, "a")) >= 1
 
 
 def test_a_report_under_an_older_ring_is_not_readiness() -> None:
-    desk = Desk()
-    desk.beat(3)
-    desk.coordinator.on_ring(Ring.of(2, "abcd", "abc"))
-    desk.coordinator.on_members("abcd")
+    harness = CoordinatorHarness()
+    harness.beat(3)
+    harness.coordinator.on_ring(Ring.of(2, "abcd", "abc"))
+    harness.coordinator.on_members("abcd")
     for host in "abcd":
-        desk.coordinator.on_report(host, HostReport(1, True, False))
-    assert desk.coordinator.propose() is None
+        harness.coordinator.on_report(host, HostReport(1, True, False))
+    assert harness.coordinator.propose() is None
     for host in "abcd":
-        desk.coordinator.on_report(host, HostReport(2, True, False))
-    assert desk.coordinator.propose() == (Ring.of(3, "abcd"), "all hosts have what they gained")
-    assert desk.coordinator.statistics()["leads"] is True
+        harness.coordinator.on_report(host, HostReport(2, True, False))
+    assert harness.coordinator.propose() == (Ring.of(3, "abcd"), "all hosts have what they gained")
+    assert harness.coordinator.statistics()["leads"] is True
 
 
 @pytest.mark.parametrize(
@@ -201,7 +201,7 @@ def test_a_report_under_an_older_ring_is_not_readiness() -> None:
         {"epoch": "1", "ready": True, "leaving": False},
     ],
 )
-def test_what_is_no_report_is_refused(plain: Any) -> None:
+def test_a_malformed_report_is_refused(plain: Any) -> None:
     with pytest.raises(UsageError):
         HostReport.from_plain(plain)
 

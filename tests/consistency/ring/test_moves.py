@@ -109,7 +109,7 @@ def test_a_host_dies_while_another_joins() -> None:
     assert not cluster.missing()
 
 
-def test_the_joiner_dies_on_its_way() -> None:
+def test_a_move_survives_the_death_of_the_joining_host() -> None:
     cluster = Cluster("abc", exchange=ExchangeConfig(rate_bytes_s=2 * KIB, burst_bytes=KIB))
     cluster.fill(400)
     cluster.add("d")
@@ -167,7 +167,7 @@ def test_the_last_host_cannot_drain_and_may_stay() -> None:
     assert not cluster.hosts["a"].mover.report().leaving
 
 
-def test_who_cannot_leave_is_told_what_holds_it_up() -> None:
+def test_a_host_that_cannot_leave_learns_what_blocks_it() -> None:
     cluster = Cluster("abcd", replicas=2)
     cluster.fill(100)
     leaver = cluster.hosts["d"]
@@ -181,7 +181,7 @@ def test_who_cannot_leave_is_told_what_holds_it_up() -> None:
     assert f"store 's', key {key!r}" in told
 
 
-def test_who_cannot_leave_hears_of_a_host_that_takes_nothing() -> None:
+def test_a_host_that_cannot_leave_learns_which_host_accepts_nothing() -> None:
     cluster = Cluster("abcd", replicas=2)
     cluster.fill(100)
     leaver = cluster.hosts["d"]
@@ -194,7 +194,7 @@ def test_who_cannot_leave_hears_of_a_host_that_takes_nothing() -> None:
     cluster.settle()
 
 
-def test_the_last_host_is_told_that_there_is_no_other() -> None:
+def test_the_last_host_learns_that_it_has_no_successor() -> None:
     cluster = Cluster("a", replicas=1)
     cluster.settle()
     cluster.hosts["a"].mover.drain(lambda: None)
@@ -230,7 +230,7 @@ def lone_updates_survive(cluster: Cluster) -> bool:
 QUIET = MoverConfig(anti_entropy_s=1e6, dead_after_s=20.0)
 
 
-def test_what_only_a_returning_host_has_is_handed_over() -> None:
+def test_keys_that_only_a_returning_host_has_are_handed_over() -> None:
     assert lone_updates_survive(Cluster("abcd", mover=QUIET))
 
 
@@ -265,7 +265,7 @@ def heard_means_complete(cluster: Cluster) -> bool:
     return not missing
 
 
-def test_who_was_away_is_heard_when_all_of_its_updates_are_here() -> None:
+def test_a_returning_host_counts_as_heard_once_all_its_updates_arrive() -> None:
     assert heard_means_complete(Cluster("abcd", mover=QUIET))
 
 
@@ -352,7 +352,7 @@ def test_partitions_are_not_ready_before_they_are_here() -> None:
     assert all(joiner.mover.ready(p, 2) for p in gained)
 
 
-def test_when_no_former_owner_is_left_it_is_told_and_goes_on() -> None:
+def test_a_move_without_former_owners_is_reported_and_continues() -> None:
     cluster = Cluster("abcde", replicas=1)
     cluster.fill(100)
     cluster.kill("b")
@@ -364,7 +364,7 @@ def test_when_no_former_owner_is_left_it_is_told_and_goes_on() -> None:
     assert set(cluster.missing()) == set(lost)
 
 
-def test_an_older_ring_is_ignored_and_malformed_news_refused() -> None:
+def test_an_older_ring_is_ignored_and_a_malformed_message_refused() -> None:
     cluster = Cluster()
     cluster.settle()
     mover = cluster.hosts["a"].mover

@@ -131,6 +131,6 @@ def test_a_ring_travels_as_plain_values() -> None:
         {"epoch": 1, "hosts": ["a"], "before": {"a": 1}},
     ],
 )
-def test_what_is_no_ring_is_refused(plain: Any) -> None:
+def test_a_malformed_ring_is_refused(plain: Any) -> None:
     with pytest.raises(UsageError):
         Ring.from_plain(plain)

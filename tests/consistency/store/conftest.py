@@ -17,7 +17,7 @@ from quorate.core.wire.ports import free_addresses
 from tests.scenarios import FAST, SCENARIO_S
 
 
-class World:
+class StoreCluster:
     """A running cluster and its event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, cluster: Cluster) -> None:
@@ -45,23 +45,23 @@ class World:
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[World]:
+def world() -> Iterator[StoreCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(cluster.start(), SCENARIO_S))
     try:
-        yield World(loop, cluster)
+        yield StoreCluster(loop, cluster)
     finally:
         loop.run_until_complete(asyncio.wait_for(cluster.stop(), SCENARIO_S))
         loop.run_until_complete(loop.shutdown_asyncgens())
         loop.close()
 
 
-async def until(host: Host, look: Callable[[], Any], timeout_s: float = 10.0) -> Any:
-    """Wait until `look()` is true on a host. It is evaluated again after each change there."""
+async def until(host: Host, condition: Callable[[], Any], timeout_s: float = 10.0) -> Any:
+    """Wait until `condition()` is true on a host. It is evaluated again after each change there."""
     plane = host.stores.request_handler.plane
     end = plane.clock.monotonic() + timeout_s
-    while not (found := look()):
+    while not (found := condition()):
         now = plane.clock.monotonic()
         assert now < end, "it never came"
         await plane.notification.wait(min(end, now + 0.05))

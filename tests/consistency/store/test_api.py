@@ -20,7 +20,7 @@ from quorate import (
     bounded,
     semantic_merge,
 )
-from tests.consistency.store.conftest import World, everywhere, until
+from tests.consistency.store.conftest import StoreCluster, everywhere, until
 
 pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="world")]
 
@@ -30,7 +30,7 @@ class Line:
     qty: int
 
 
-def test_an_eventual_update_is_durable_here_and_comes_everywhere(world: World) -> None:
+def test_an_eventual_update_is_durable_here_and_comes_everywhere(world: StoreCluster) -> None:
     async def scenario() -> None:
         a, b, c = world.hosts
         name = world.name()
@@ -65,7 +65,9 @@ def test_an_eventual_update_is_durable_here_and_comes_everywhere(world: World) -
     world.run(scenario())
 
 
-def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(world: World) -> None:
+def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(
+    world: StoreCluster,
+) -> None:
     async def scenario() -> None:
         a, b, c = world.hosts
         name = world.name()
@@ -102,7 +104,7 @@ def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(world:
     world.run(scenario())
 
 
-def test_mixed_levels_on_one_key(world: World) -> None:
+def test_mixed_levels_on_one_key(world: StoreCluster) -> None:
     """A local read shows the newer, a strong read the strong, promote brings them together."""
 
     async def scenario() -> None:
@@ -134,7 +136,7 @@ def test_mixed_levels_on_one_key(world: World) -> None:
     world.run(scenario())
 
 
-def test_bounded_reads_hold_what_was_acknowledged_before(world: World) -> None:
+def test_bounded_reads_hold_what_was_acknowledged_before(world: StoreCluster) -> None:
     async def scenario() -> None:
         a, b, _ = world.hosts
         name = world.name()
@@ -149,7 +151,7 @@ def test_bounded_reads_hold_what_was_acknowledged_before(world: World) -> None:
     world.run(scenario())
 
 
-async def test_volatile_updates_are_said_to_be_volatile(world: World) -> None:
+async def test_volatile_updates_are_reported_as_volatile(world: StoreCluster) -> None:
     a, _, _ = world.hosts
     store = a.store(world.name(), durable=False)
     receipt = await store.put("k", 1)
@@ -159,7 +161,7 @@ async def test_volatile_updates_are_said_to_be_volatile(world: World) -> None:
     assert not (await a.store(store.name).put("k", 3, durable=False)).durable
 
 
-def test_concurrent_values_by_resolver(world: World) -> None:
+def test_concurrent_values_by_resolver(world: StoreCluster) -> None:
     async def scenario() -> None:
         a, b, c = world.hosts
         for resolver, merge in (("lww", None), ("siblings", None), ("merge", semantic_merge)):
@@ -208,7 +210,7 @@ def test_concurrent_values_by_resolver(world: World) -> None:
     world.run(scenario())
 
 
-async def test_the_conflict_feed_is_followed_and_resumed(world: World) -> None:
+async def test_the_conflict_feed_is_followed_and_resumed(world: StoreCluster) -> None:
     a, b, _ = world.hosts
     name = world.name()
     one, other = a.store(name), b.store(name)
@@ -229,7 +231,7 @@ async def test_the_conflict_feed_is_followed_and_resumed(world: World) -> None:
     assert later == rows[1:]
 
 
-async def test_a_merge_function_that_fails_loses_nothing(world: World) -> None:
+async def test_a_merge_function_that_fails_loses_nothing(world: StoreCluster) -> None:
     a, b, _ = world.hosts
 
     def by_qty(values: list[Any]) -> Any:
@@ -256,7 +258,7 @@ async def test_a_merge_function_that_fails_loses_nothing(world: World) -> None:
         await without.get(k)
 
 
-async def test_what_a_store_is_is_decided_once(world: World) -> None:
+async def test_a_store_definition_is_decided_once(world: StoreCluster) -> None:
     a, b, c = world.hosts
     name = world.name()
     await a.store(name, replicas=2, resolver="siblings").put("k", 1, wait_for=2)
@@ -275,7 +277,7 @@ async def test_what_a_store_is_is_decided_once(world: World) -> None:
     assert sum(isinstance(answer, ConfigError) for answer in answers) == 1
 
 
-async def test_keys_are_listed_in_order(world: World) -> None:
+async def test_keys_are_listed_in_order(world: StoreCluster) -> None:
     a, _, _ = world.hosts
     store = a.store(world.name())
     await asyncio.gather(*(store.put(f"k/{n}", n) for n in range(5)))
@@ -289,7 +291,7 @@ async def test_keys_are_listed_in_order(world: World) -> None:
         await store.keys(limit=0)
 
 
-async def test_changes_are_heard(world: World) -> None:
+async def test_changes_are_heard(world: StoreCluster) -> None:
     a, b, _ = world.hosts
     name = world.name()
     heard: list[tuple[str, str]] = []
@@ -302,7 +304,7 @@ async def test_changes_are_heard(world: World) -> None:
     assert len(heard) == 1
 
 
-def test_a_type_is_never_changed(world: World) -> None:
+def test_a_type_is_never_changed(world: StoreCluster) -> None:
 
     async def scenario() -> None:
         a, b, _ = world.hosts

@@ -17,13 +17,13 @@ from quorate import (
     semantic_merge,
 )
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.consistency.store.conftest import World, cut, heal, until
+from tests.consistency.store.conftest import StoreCluster, cut, heal, until
 from tests.scenarios import FAST, run_real, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def test_options_that_mean_nothing(world: World) -> None:
+async def test_options_that_mean_nothing(world: StoreCluster) -> None:
     a, _, _ = world.hosts
     store = a.store(world.name())
     await store.put("k", "kept")
@@ -75,7 +75,7 @@ def test_bounds_that_mean_nothing() -> None:
     assert str(bounded(ms=200, versions=10)) == "bounded(ms=200, versions=10)"
 
 
-async def test_stores_that_mean_nothing(world: World) -> None:
+async def test_stores_that_mean_nothing(world: StoreCluster) -> None:
     a, _, _ = world.hosts
     loose: Any = a.store
     for args, options, text in (
@@ -102,7 +102,7 @@ async def test_stores_that_mean_nothing(world: World) -> None:
     assert a.stores.request_handler.plane.catalog.peek("s") is None
 
 
-async def test_keys_and_values_over_their_limits(world: World) -> None:
+async def test_keys_and_values_over_their_limits(world: StoreCluster) -> None:
     a, _, _ = world.hosts
     store = a.store(world.name())
     loose: Any = store
@@ -157,7 +157,7 @@ async def test_keys_and_values_over_their_limits(world: World) -> None:
             await loose.update("v", later, consistency=level)
 
 
-async def test_more_hosts_than_there_are(world: World) -> None:
+async def test_more_hosts_than_there_are(world: StoreCluster) -> None:
     a, _, _ = world.hosts
     store = a.store(world.name(), replicas=5)
     await store.put("warm", 1)

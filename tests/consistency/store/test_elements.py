@@ -13,11 +13,11 @@ from quorate.consistency.crdt.values import alike
 from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.views import view_of
 from quorate.core import codec
-from tests.consistency.store.conftest import World
+from tests.consistency.store.conftest import StoreCluster
 
 
 @pytest.mark.runner(fixture="world")
-async def test_what_was_added_is_there_in_whatever_words(world: World) -> None:
+async def test_an_added_element_is_found_by_any_equal_value(world: StoreCluster) -> None:
     store = world.hosts[0].store(world.name())
     for kind in ("g_set", "two_phase_set", "or_set"):
         some: Any = getattr(store, kind)(kind)

@@ -19,7 +19,7 @@ from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.store.forward import packed, unpacked
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
-from tests.consistency.store.conftest import World
+from tests.consistency.store.conftest import StoreCluster
 from tests.core.wire.any_value import VALUES, told
 
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 25
@@ -135,7 +135,7 @@ DOORS: dict[str, EntryPoint] = {
 
 
 @pytest.mark.parametrize("door", DOORS)
-def test_it_comes_out_the_same_or_is_refused(world: World, door: str) -> None:
+def test_a_value_round_trips_or_is_refused(world: StoreCluster, door: str) -> None:
     a, b, _ = world.hosts
 
     @seed(12)
@@ -187,8 +187,8 @@ NAMED: dict[str, Callable[[Host, Any], Any]] = {
 @pytest.mark.parametrize("door", NAMED)
 @pytest.mark.parametrize("name", ["\ud800", 5], ids=["surrogate", "int"])
 @pytest.mark.runner(fixture="world")
-async def test_what_cannot_name_anything_is_refused_by_reads_and_writes(
-    world: World, door: str, name: Any
+async def test_an_invalid_name_is_refused_by_reads_and_writes(
+    world: StoreCluster, door: str, name: Any
 ) -> None:
     with pytest.raises(UsageError):
         await NAMED[door](world.hosts[0], name)

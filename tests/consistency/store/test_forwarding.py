@@ -27,7 +27,7 @@ from tests.consistency.store.support import key_not_of, owners, settled
 from tests.scenarios import FAST, run_scenario
 
 
-def test_who_does_not_own_a_key_asks_who_does() -> None:
+def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
     async def scenario() -> None:
         async with VirtualCluster.local(5, **FAST) as cluster:
             hosts = list(cluster.hosts.values())

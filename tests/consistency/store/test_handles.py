@@ -10,12 +10,12 @@ import pytest
 from quorate import UsageError
 from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.handles import Handle
-from tests.consistency.store.conftest import World, until
+from tests.consistency.store.conftest import StoreCluster, until
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def shown(world: World, name: str, handle: Handle, value: Any) -> None:
+async def shown(world: StoreCluster, name: str, handle: Handle, value: Any) -> None:
     """Every host comes to show this value."""
     for host in world.hosts:
         parts = host.stores.request_handler.store(name)
@@ -28,7 +28,7 @@ async def shown(world: World, name: str, handle: Handle, value: Any) -> None:
             seen = await twin.value()
 
 
-def test_counters_and_flags(world: World) -> None:
+def test_counters_and_flags(world: StoreCluster) -> None:
     async def scenario() -> None:
         name = world.name()
         stores = [host.store(name) for host in world.hosts]
@@ -49,7 +49,7 @@ def test_counters_and_flags(world: World) -> None:
     world.run(scenario())
 
 
-async def test_sets_and_registers(world: World) -> None:
+async def test_sets_and_registers(world: StoreCluster) -> None:
     name = world.name()
     a, b, c = (host.store(name) for host in world.hosts)
     receipt = await a.or_set("tags").add("red")
@@ -82,7 +82,7 @@ async def test_sets_and_registers(world: World) -> None:
     await shown(world, name, a.mv_register("who"), ["c"])
 
 
-async def test_a_map_of_crdts(world: World) -> None:
+async def test_a_map_of_crdts(world: StoreCluster) -> None:
     name = world.name()
     a, b, _ = (host.store(name) for host in world.hosts)
     cart = a.or_map("cart")
@@ -124,7 +124,7 @@ async def test_a_map_of_crdts(world: World) -> None:
     assert repr(cart.counter("qty")) == f"<PnCounter {name}/cart['qty']>"
 
 
-async def test_a_sequence_edited_on_three_hosts(world: World) -> None:
+async def test_a_sequence_edited_on_three_hosts(world: StoreCluster) -> None:
     name = world.name()
     a, b, c = (host.store(name) for host in world.hosts)
     await a.sequence("text").insert(0, *"abc")
@@ -146,7 +146,7 @@ async def test_a_sequence_edited_on_three_hosts(world: World) -> None:
         await a.sequence("text").delete(9)
 
 
-async def test_levels_and_options_of_crdts(world: World) -> None:
+async def test_levels_and_options_of_crdts(world: StoreCluster) -> None:
     a, b, _ = world.hosts
     name = world.name()
     store = a.store(name, consistency="strong")

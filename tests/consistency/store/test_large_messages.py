@@ -25,7 +25,7 @@ def short_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(large_messages, "PART_BYTES", 300_000)
 
 
-async def test_who_does_not_own_a_long_text_inserts_it_and_reads_it() -> None:
+async def test_a_non_owner_inserts_and_reads_a_long_text() -> None:
     async with VirtualCluster.local(4, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]

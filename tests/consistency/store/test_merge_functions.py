@@ -38,7 +38,7 @@ plain = st.recursive(
 
 @given(st.lists(plain, min_size=2, max_size=3))
 @settings(max_examples=300, deadline=None, derandomize="QUORATE_SOAK" not in os.environ)
-def test_the_built_in_merge_keeps_the_law(values: list[Any]) -> None:
+def test_the_built_in_merge_passes_the_merge_checks(values: list[Any]) -> None:
     assert counterexample(semantic_merge, values) == ""
     merged = {canonical(semantic_merge(list(order))) for order in permutations(values)}
     assert len(merged) == 1
@@ -93,13 +93,13 @@ def test_wrong_functions_are_found_with_a_counterexample(
         check_merge(merge)
 
 
-def test_one_that_answers_differently_each_time_is_found() -> None:
+def test_a_nondeterministic_merge_function_is_detected() -> None:
     answers = iter(range(1_000_000))
     with pytest.raises(UsageError, match="not deterministic"):
         check_merge(lambda values: next(answers))
 
 
-def test_one_that_is_made_for_other_values_is_tried_on_samples() -> None:
+def test_a_merge_function_for_other_values_is_checked_on_samples() -> None:
     def merge(values: list[Any]) -> Any:
         return {"stock": min(value["stock"] for value in values)}
 

@@ -15,7 +15,7 @@ from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.waits import DurableQueue
-from tests.consistency.store.conftest import World, until
+from tests.consistency.store.conftest import StoreCluster, until
 from tests.scenarios import FAST, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="world")
@@ -31,7 +31,7 @@ def injected(owner: Any, name: str, fault: Callable[..., Any]) -> Iterator[None]
         setattr(owner, name, kept)
 
 
-async def test_an_acknowledgement_before_the_disk(world: World) -> None:
+async def test_an_acknowledgement_before_the_disk(world: StoreCluster) -> None:
     """A put that returns before its sync: the update is above what is durable."""
 
     a, _, _ = world.hosts
@@ -52,7 +52,7 @@ async def test_an_acknowledgement_before_the_disk(world: World) -> None:
         assert not all([await always_durable() for _ in range(20)])
 
 
-async def test_a_floor_that_is_forgotten_hides_the_later_write(world: World) -> None:
+async def test_a_floor_that_is_forgotten_hides_the_later_write(world: StoreCluster) -> None:
     """Local updates must be stamped above the strong record they follow, whatever the clocks."""
 
     a, b, _ = world.hosts
@@ -130,7 +130,7 @@ async def test_a_read_at_a_host_that_owns_nothing_of_the_key() -> None:
             assert await store.get(key) is None
 
 
-async def test_a_bound_that_goes_by_links_is_found(world: World) -> None:
+async def test_a_bound_that_goes_by_links_is_found(world: StoreCluster) -> None:
     """Injected bug: a connected host counts as fresh, so the severed replica serves stale data."""
 
     a, b, c = world.hosts

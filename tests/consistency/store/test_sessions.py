@@ -12,11 +12,11 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.session import Session
 from quorate.core.codec import encode_value
-from tests.consistency.store.conftest import World, cut, everywhere, heal, until
+from tests.consistency.store.conftest import StoreCluster, cut, everywhere, heal, until
 from tests.scenarios import FAST, run_scenario
 
 
-def test_a_session_reads_its_writes_on_every_host(world: World) -> None:
+def test_a_session_reads_its_writes_on_every_host(world: StoreCluster) -> None:
     async def scenario() -> None:
         a, b, c = world.hosts
         name = world.name()
@@ -40,7 +40,7 @@ def test_a_session_reads_its_writes_on_every_host(world: World) -> None:
 
 
 @pytest.mark.runner(fixture="world")
-async def test_what_a_session_writes_brings_along_what_it_wrote_strongly(world: World) -> None:
+async def test_a_session_write_depends_on_the_earlier_strong_writes(world: StoreCluster) -> None:
     """A reader of a write must see everything that its writer saw, including strong values."""
 
     a, b, c = world.hosts
@@ -59,7 +59,7 @@ async def test_what_a_session_writes_brings_along_what_it_wrote_strongly(world: 
 
 
 @pytest.mark.runner(fixture="world")
-async def test_a_receipts_token_is_a_session_that_saw_it(world: World) -> None:
+async def test_a_receipts_token_is_a_session_that_saw_it(world: StoreCluster) -> None:
     a, b, _ = world.hosts
     name = world.name()
     for n, level in enumerate(("eventual", "strong", "session")):
@@ -69,7 +69,7 @@ async def test_a_receipts_token_is_a_session_that_saw_it(world: World) -> None:
     assert await b.store(name).pn_counter("likes").value(session=b.session(receipt.token)) == 1
 
 
-def test_tokens_of_others_and_made_up_ones_are_refused(world: World) -> None:
+def test_tokens_of_others_and_made_up_ones_are_refused(world: StoreCluster) -> None:
     async def scenario() -> None:
         a, b, _ = world.hosts
         name = world.name()
@@ -133,7 +133,7 @@ def test_a_lagging_host_waits_forwards_or_refuses_and_never_goes_back() -> None:
     run_scenario(scenario())
 
 
-async def test_what_another_host_showed_is_part_of_the_session() -> None:
+async def test_a_read_from_another_host_becomes_part_of_the_session() -> None:
     """A strong value that an owner has applied and this host has not."""
 
     async with VirtualCluster.local(5, **FAST) as cluster:
@@ -197,7 +197,7 @@ async def test_a_set_shows_no_element_without_what_its_writer_had_seen() -> None
 
 
 @pytest.mark.parametrize("injected", [False, True])
-async def test_what_was_covered_once_says_nothing_of_what_was_seen_since(
+async def test_a_covered_session_is_checked_again_after_it_sees_more(
     injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A session remembers that a host had everything it saw. With the injected bug, it never
@@ -252,7 +252,7 @@ def test_a_session_outlives_its_host() -> None:
     run_scenario(scenario())
 
 
-def test_what_a_writer_had_seen_is_seen_by_its_readers(world: World) -> None:
+def test_readers_see_the_causal_dependencies_of_a_write(world: StoreCluster) -> None:
     """Writes follow reads: whoever reads the answer must also see the question."""
 
     async def scenario() -> None:

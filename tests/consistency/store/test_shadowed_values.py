@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate import Host
-from tests.consistency.store.conftest import World, until
+from tests.consistency.store.conftest import StoreCluster, until
 
 
 def collected(host: Host, store: str, key: str) -> bool:
@@ -13,7 +13,9 @@ def collected(host: Host, store: str, key: str) -> bool:
 
 
 @pytest.mark.runner(fixture="world")
-async def test_a_deleted_value_does_not_come_back_when_the_tombstone_is_old(world: World) -> None:
+async def test_a_deleted_value_does_not_come_back_when_the_tombstone_is_old(
+    world: StoreCluster,
+) -> None:
     hosts, name = world.hosts, world.name()
     stores = [host.store(name) for host in hosts]
     await stores[0].put("hides", 1, consistency="strong")

@@ -10,16 +10,16 @@ import pytest
 from quorate import NotCommitted, Refused
 from quorate.consistency.strong_plane import ABSENT, StrongPlane
 from quorate.core.machine.results import failed
-from tests.consistency.store.conftest import World
+from tests.consistency.store.conftest import StoreCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-def plane_of(world: World) -> tuple[StrongPlane, str]:
+def plane_of(world: StoreCluster) -> tuple[StrongPlane, str]:
     return world.hosts[0].stores.request_handler.plane.strong, world.name()
 
 
-async def test_it_is_known_cheaply_that_a_store_has_no_record(world: World) -> None:
+async def test_a_store_without_strong_records_is_detected_cheaply(world: StoreCluster) -> None:
     strong, name = plane_of(world)
     assert not strong.has_any(name)
     assert strong.peek(name, "k") == ABSENT
@@ -34,7 +34,7 @@ async def test_it_is_known_cheaply_that_a_store_has_no_record(world: World) -> N
     assert strong.has_any(name), "a tombstone is a record"
 
 
-async def test_an_update_sees_every_other_and_loses_none(world: World) -> None:
+async def test_an_update_sees_every_other_and_loses_none(world: StoreCluster) -> None:
     strong, name = plane_of(world)
 
     def more(value: bytes | None) -> bytes:
@@ -47,7 +47,7 @@ async def test_an_update_sees_every_other_and_loses_none(world: World) -> None:
     assert (record.value, record.version) == (b"20", 20)
 
 
-async def test_who_is_always_late_ends_by_the_deadline(world: World) -> None:
+async def test_a_write_that_always_loses_ends_by_its_deadline(world: StoreCluster) -> None:
     strong, name = plane_of(world)
     seen: list[bytes | None] = []
 
@@ -75,7 +75,7 @@ async def test_who_is_always_late_ends_by_the_deadline(world: World) -> None:
         await strong.update(name, "k", fails, timeout_s=1)
 
 
-async def test_version_zero_means_that_there_is_nothing(world: World) -> None:
+async def test_version_zero_means_that_there_is_nothing(world: StoreCluster) -> None:
     strong, name = plane_of(world)
     first = await strong.cas(name, "k", b"1", version=0, floor=0, timeout_s=5)
     assert first.version == 1

@@ -92,7 +92,7 @@ def lines(rows: list[list[str]]) -> str:
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
-def test_the_page_says_what_each_level_does() -> None:
+def test_the_manual_describes_each_level() -> None:
     made: list[str] = []
 
     async def scenario() -> None:

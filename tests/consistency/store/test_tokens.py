@@ -50,7 +50,7 @@ def test_every_shortened_token_is_seen() -> None:
         mint.read(token + b"\0")
 
 
-def test_the_text_says_what_is_wrong() -> None:
+def test_a_token_error_names_the_problem() -> None:
     mint = TokenMint("shop", KEY)
     token = mint.make(PAST)
     for bad, text in (
@@ -66,7 +66,7 @@ def test_the_text_says_what_is_wrong() -> None:
             mint.read(bad)
 
 
-def test_what_is_signed_and_still_no_past_is_refused() -> None:
+def test_a_signed_but_malformed_token_is_refused() -> None:
     mint = TokenMint("shop", KEY)
     head = mint.make(PAST)[:9]
     for body in ([], [1, 2], [1, 2, [3]], [1, 2, ["a", 1]], [-1, 2, []], [1.5, 2, []], {"a": 1}, 7):

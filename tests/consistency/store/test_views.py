@@ -23,7 +23,7 @@ def joined(values: list[bytes]) -> bytes:
     return b"+".join(values)
 
 
-def test_nothing_anywhere() -> None:
+def test_a_key_without_any_state_has_an_empty_view() -> None:
     assert view_of(None) == NOTHING
     assert view_of(None, ABSENT) == NOTHING
     assert not NOTHING.exists
@@ -83,7 +83,7 @@ def test_a_delete_gives_way_to_a_concurrent_value_and_equal_values_are_one() -> 
     assert not view_of(state(entry(1, 90, None), entry(2, 60, None))).exists
 
 
-def test_what_the_writers_had_seen_is_seen() -> None:
+def test_a_view_includes_the_dependencies_of_its_writers() -> None:
     view = view_of(state(entry(1, 40, b"a", deps={7: 3, 2: 99}), entry(2, 60, b"b", deps={7: 9})))
     assert view.saw == {1: 11, 2: 99, 7: 9}
 

@@ -53,11 +53,11 @@ class Time:
 
 
 def scenario(tell: Callable[[Time, Deadlines, Any], Coroutine[Any, Any, None]]) -> None:
-    async def told() -> None:
+    async def main() -> None:
         time = Time()
         await tell(time, Deadlines(time, time), asyncio.get_running_loop().create_future)
 
-    asyncio.run(told())
+    asyncio.run(main())
 
 
 pytestmark = pytest.mark.runner(run=scenario)
@@ -79,7 +79,7 @@ async def test_updates_are_acknowledged_in_their_order(
     assert queue.statistics() == {"waiting": 0, "late_total": 0}
 
 
-async def test_who_waits_too_long_is_told_that_it_is_unknown(
+async def test_a_wait_past_its_deadline_has_an_unknown_outcome(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
     queue = DurableQueue(future, time, deadlines)
@@ -127,7 +127,7 @@ async def test_other_hosts_disks_are_counted(
     assert ended.result() is False
 
 
-async def test_news_wake_everybody_once_and_deadlines_those_who_wait_too_long(
+async def test_a_notification_wakes_all_waiters_once_and_a_deadline_wakes_the_overdue(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
     news = Notifier(future, time, deadlines)

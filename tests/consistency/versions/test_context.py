@@ -51,7 +51,7 @@ def test_a_context_is_a_set_of_dots(
 
 @settings(max_examples=300, deadline=None, derandomize=True)
 @given(INTERVALS, INTERVALS)
-def test_what_is_in_both_and_what_is_in_one_alone(
+def test_contexts_have_an_intersection_and_a_difference(
     first: list[tuple[int, int, int]], second: list[tuple[int, int, int]]
 ) -> None:
     (one, dots), (two, others) = build(first), build(second)
@@ -113,6 +113,6 @@ def test_the_usual_context_is_small() -> None:
         ["1", 5],
     ],
 )
-def test_what_is_not_a_context_is_refused(wire: Any) -> None:
+def test_a_malformed_context_is_refused(wire: Any) -> None:
     with pytest.raises(Malformed):
         CausalContext.from_wire(wire)

@@ -50,7 +50,7 @@ def test_a_clock_far_ahead_is_refused_and_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
-def test_a_jump_of_the_wall_clock_is_said_and_followed_slowly(jump_s: float) -> None:
+def test_a_jump_of_the_wall_clock_is_reported_and_followed_slowly(jump_s: float) -> None:
     hand = HandClock()
     clock = HybridClock(hand)
     first = clock.now()
@@ -85,7 +85,7 @@ NOW_MS = 1_700_000_100_000
 HOUR_MS = 3_600_000
 
 
-def test_time_that_was_behind_follows_the_wall_when_other_walls_say_the_same() -> None:
+def test_a_lagging_clock_follows_the_wall_clock_when_peers_agree() -> None:
     hand = HandClock()
     hand.offset -= 600.0
     clock = HybridClock(hand, drift_max_ms=1000)

@@ -24,7 +24,7 @@ def test_join_is_the_least_above_and_meet_the_greatest_below(
     assert all(low.values())
 
 
-def test_add_and_extend_change_in_place_and_say_so() -> None:
+def test_add_and_extend_change_in_place_and_report_it() -> None:
     seen = {1: 5}
     assert vector.add(seen, (1, 6)) and vector.add(seen, (2, 1))
     assert not vector.add(seen, (1, 6))

@@ -108,7 +108,7 @@ async def test_every_no_has_its_error() -> None:
             await bindings.commit("x", record.epoch, marks=[["nonsense"]])
 
 
-async def test_kin_is_told() -> None:
+async def test_related_agents_are_notified() -> None:
     async with MiniGroup() as mini:
         a = mini.hosts["a"]
         bindings = Bindings(a.group)

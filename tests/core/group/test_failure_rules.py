@@ -67,7 +67,7 @@ def test_every_outcome_of_the_base_engine_has_a_row() -> None:
             assert row.certain == (not issubclass(row.error, OutcomeUnknown)), name
 
 
-def test_what_the_driver_takes_from_the_engine_means_the_same() -> None:
+def test_pysyncobj_failure_reasons_map_to_equivalent_refusals() -> None:
     names = {value: name for name, value in vars(FAIL_REASON).items() if name.isupper()}
     for reason, refusal in FROM_FAIL_REASON.items():
         assert ENGINE_OUTCOMES[names[reason]] == failure_rules.row_of(refusal)

@@ -142,7 +142,7 @@ async def test_a_full_queue_is_tried_again_and_is_overloaded_at_the_deadline() -
     bench.assert_nothing_left()
 
 
-async def test_the_window_bounds_what_is_on_its_way_and_the_rest_waits() -> None:
+async def test_the_window_bounds_the_commands_in_flight() -> None:
     bench = Bench(inflight_ops_max=10, batch_ops_max=4, waiting_ops_max=50)
     bench.driver.default = ("delay", 0.01)
     calls = [asyncio.ensure_future(bench.put(n)) for n in range(50)]
@@ -162,7 +162,7 @@ async def test_a_batch_is_bounded_in_bytes() -> None:
     assert max(len(commands) for _s, _a, commands in bench.driver.submitted) <= 3
 
 
-async def test_what_can_never_fit_says_so_and_not_that_it_is_busy() -> None:
+async def test_an_oversized_command_is_not_reported_as_overload() -> None:
     bench = Bench(command_bytes_max=1000, waiting_bytes_max=5000)
     for size_bytes in (1001, 1_000_000):
         with pytest.raises(LimitExceeded, match="limit is 1000: split it"):
@@ -191,7 +191,7 @@ async def test_a_cancelled_call_leaks_nothing() -> None:
     assert bench.driver.submitted[-1][1] > 20, "cancelled sequences are acknowledged"
 
 
-async def test_a_forgotten_session_is_opened_anew_for_what_was_certainly_not_applied() -> None:
+async def test_a_forgotten_session_is_reopened_for_commands_that_were_not_applied() -> None:
     bench = Bench()
     await bench.put("first")
     bench.machine.sessions.clear()

@@ -44,7 +44,7 @@ async def test_a_write_given_to_a_host_with_a_full_disk_goes_on_elsewhere() -> N
 
 
 @virtual
-async def test_a_write_that_is_on_its_way_when_the_disk_fills_up_is_done_once() -> None:
+async def test_a_write_in_flight_when_the_disk_fills_up_is_applied_once() -> None:
     async with MiniGroup() as mini:
         b = mini.hosts["b"]
         await b.kv.put("k", "before")
@@ -58,7 +58,7 @@ async def test_a_write_that_is_on_its_way_when_the_disk_fills_up_is_done_once() 
 
 
 @virtual
-async def test_a_leader_of_the_first_release_gets_it_the_usual_way() -> None:
+async def test_a_leader_of_the_first_release_gets_a_plain_proposal() -> None:
     async with MiniGroup() as mini:
         b = mini.hosts["b"]
         del mini.hosts["a"].group.requests._handlers[APPLY]  # pyright: ignore[reportPrivateUsage]
@@ -69,7 +69,7 @@ async def test_a_leader_of_the_first_release_gets_it_the_usual_way() -> None:
 
 
 @virtual
-async def test_who_waits_for_the_log_alone_is_found() -> None:
+async def test_a_mutant_that_waits_only_for_the_log_is_detected() -> None:
     """Injected bug: the results are never requested."""
 
     def send(self: Any, leader: str, batch: bytes, on_refused: Any) -> None:

@@ -25,7 +25,7 @@ async def lose_the_answer(mini: MiniGroup, host: MiniHost) -> None:
 
 
 @pytest.mark.parametrize("injected", [False, True])
-async def test_a_lock_whose_answer_was_lost_is_no_hindrance(
+async def test_a_lock_whose_answer_was_lost_does_not_block_a_retry(
     injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Injected bug: a retry does not check the outcome of the first attempt."""
@@ -63,7 +63,7 @@ async def never(*_: object) -> bool:
     return False
 
 
-def test_who_comes_again_stands_in_line_once() -> None:
+def test_a_retried_claim_is_queued_once() -> None:
     async def scenario() -> None:
         async with MiniGroup() as mini:
             a, b = mini.hosts["a"], mini.hosts["b"]

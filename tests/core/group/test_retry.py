@@ -72,7 +72,7 @@ def test_the_last_error_is_raised() -> None:
         ExceptionGroup("of tasks", [OSError("down"), OutcomeUnknown("without an id")]),
     ],
 )
-def test_what_would_do_harm_or_no_good_is_not_tried_again(error: Exception) -> None:
+def test_unsafe_or_futile_calls_are_not_retried(error: Exception) -> None:
     service = Service(error, "never")
     with pytest.raises(type(error)):
         ended(Retry(5), service)

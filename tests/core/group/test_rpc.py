@@ -167,7 +167,7 @@ async def test_questions_of_one_peer_are_bounded_and_stopping_ends_them(
 
 
 @pytest.mark.parametrize("injected", [False, True])
-async def test_an_answer_to_another_life_of_this_host_answers_nothing(injected: bool) -> None:
+async def test_an_answer_to_another_incarnation_is_ignored(injected: bool) -> None:
     """Injected bug: every incarnation numbers its requests from the same value."""
 
     pair = Pair()

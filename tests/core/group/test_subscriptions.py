@@ -103,7 +103,7 @@ async def test_a_watch_gets_what_it_wants_once_however_it_waits() -> None:
         first[3].cancel()
 
 
-def test_who_waits_through_a_snapshot_looks_at_the_history() -> None:
+def test_a_waiter_rereads_the_history_after_a_snapshot() -> None:
     async def scenario() -> None:
         async with MiniGroup("ab") as mini:
             a, b = mini.hosts["a"], mini.hosts["b"]
@@ -123,7 +123,7 @@ def test_who_waits_through_a_snapshot_looks_at_the_history() -> None:
     run_virtual(scenario())
 
 
-async def test_what_is_cancelled_leaves_nothing_even_without_a_leader() -> None:
+async def test_a_cancelled_wait_leaves_nothing_even_without_a_leader() -> None:
     """Neither a one-hour lease nor a queue entry remains, however long the group is
     unresponsive.
     """

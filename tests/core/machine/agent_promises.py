@@ -19,16 +19,16 @@ from tests.core.machine.support import check_agents
 def only_the_present_epoch_writes(machine_class: type[Machine]) -> None:
     """A host that was resumed after its agent moved writes nothing."""
     for had_written in (False, True):
-        world = two_hosts(machine_class)
-        old = start(world, "cart")
+        harness = two_hosts(machine_class)
+        old = start(harness, "cart")
         if had_written:
-            commit(world, old)
-        world.do(a.agent_bind("cart", old.epoch, "bob", BOB, "move"))
-        commit(world, alive(world, "cart"), value=b"new")
-        before = world.machine.kv_get("cart", SPACE)
+            commit(harness, old)
+        harness.do(a.agent_bind("cart", old.epoch, "bob", BOB, "move"))
+        commit(harness, alive(harness, "cart"), value=b"new")
+        before = harness.machine.kv_get("cart", SPACE)
         assert before is not None and before.version == 1 + had_written
-        commit(world, old, value=b"late")
-        assert world.machine.kv_get("cart", SPACE) == before
+        commit(harness, old, value=b"late")
+        assert harness.machine.kv_get("cart", SPACE) == before
 
 
 def only_a_living_lease_writes(machine_class: type[Machine]) -> None:
@@ -36,31 +36,31 @@ def only_a_living_lease_writes(machine_class: type[Machine]) -> None:
     lease with the same ID is granted again.
     """
     for had_written in (False, True):
-        world = two_hosts(machine_class)
-        record = start(world, "cart")
+        harness = two_hosts(machine_class)
+        record = start(harness, "cart")
         if had_written:
-            commit(world, record)
-        before = world.machine.kv_get("cart", SPACE)
+            commit(harness, record)
+        before = harness.machine.kv_get("cart", SPACE)
         assert (before is not None) == had_written
-        world.do(c.lease_revoke(ANN))
-        commit(world, record)
-        assert world.machine.kv_get("cart", SPACE) == before
-        world.do(c.lease_grant(1000, ANN))
-        commit(world, record)
-        assert world.machine.kv_get("cart", SPACE) == before
+        harness.do(c.lease_revoke(ANN))
+        commit(harness, record)
+        assert harness.machine.kv_get("cart", SPACE) == before
+        harness.do(c.lease_grant(1000, ANN))
+        commit(harness, record)
+        assert harness.machine.kv_get("cart", SPACE) == before
 
 
 def runs_in_one_place(machine_class: type[Machine]) -> None:
     """A placement changes only at its holder's request, or after its lease has ended."""
     for seed in range(20):
-        rng, world = Random(seed), two_hosts(machine_class)
-        record = start(world, "cart")
+        rng, harness = Random(seed), two_hosts(machine_class)
+        record = start(harness, "cart")
         for _ in range(30):
             epoch = rng.choice((record.epoch, record.epoch, record.epoch - 1))
             lease = rng.choice((ANN, BOB))
-            was_held = world.machine.lease(record.lease) is not None
+            was_held = harness.machine.lease(record.lease) is not None
             held_by = record.lease
-            answer = world.do(
+            answer = harness.do(
                 rng.choice(
                     (
                         a.agent_bind("cart", epoch, "h", lease, "take"),
@@ -70,11 +70,11 @@ def runs_in_one_place(machine_class: type[Machine]) -> None:
                     )
                 )
             )
-            now = alive(world, "cart")
+            now = alive(harness, "cart")
             assert now.epoch >= record.epoch
             if now.epoch != record.epoch:
                 assert answer[0] == now.epoch
-                granted = world.machine.lease(held_by)
+                granted = harness.machine.lease(held_by)
                 again = granted is not None and granted.generation > record.epoch
                 assert not was_held or again, "taken from a host that lives"
             record = now
@@ -82,44 +82,44 @@ def runs_in_one_place(machine_class: type[Machine]) -> None:
 
 def a_family_ends_with_its_head(machine_class: type[Machine]) -> None:
     """All transitively owned agents end exactly once, whatever their number, even in cycles."""
-    world = two_hosts(machine_class)
-    start(world, "n0")
+    harness = two_hosts(machine_class)
+    start(harness, "n0")
     for at in range(1, 40):
-        start(world, f"n{at}", f"agent:n{(at - 1) // 2}")
-    world.do(a.agent_own("n0", "agent:n39"))
-    start(world, "other")
-    assert world.do(a.agent_stop("n0"))[1] == 40
-    ended = [name for name, record, _ in world.machine.agent_changes if record is None]
+        start(harness, f"n{at}", f"agent:n{(at - 1) // 2}")
+    harness.do(a.agent_own("n0", "agent:n39"))
+    start(harness, "other")
+    assert harness.do(a.agent_stop("n0"))[1] == 40
+    ended = [name for name, record, _ in harness.machine.agent_changes if record is None]
     assert sorted(ended) == sorted(f"n{at}" for at in range(40))
-    assert lives(world, "other")
+    assert lives(harness, "other")
 
 
 def the_loser_erases_nothing(machine_class: type[Machine]) -> None:
     """A stop that names an epoch or an incarnation ends only that one."""
     for late_by in ("epoch", "life"):
-        world = two_hosts(machine_class)
-        loser = start(world, "cart")
-        start(world, "cart", lease=BOB, policy="replace")
-        winner = alive(world, "cart")
+        harness = two_hosts(machine_class)
+        loser = start(harness, "cart")
+        start(harness, "cart", lease=BOB, policy="replace")
+        winner = alive(harness, "cart")
         assert winner.epoch > loser.epoch
         if late_by == "epoch":
-            world.do(a.agent_stop("cart", loser.epoch))
+            harness.do(a.agent_stop("cart", loser.epoch))
         else:
-            world.do(a.agent_stop("cart", 0, loser.life))
-        assert world.machine.agent("cart") == winner
+            harness.do(a.agent_stop("cart", 0, loser.life))
+        assert harness.machine.agent("cart") == winner
 
 
 def a_new_life_knows_nothing_of_the_old_one(machine_class: type[Machine]) -> None:
     """No reminder, notification or relationship remains."""
-    world = two_hosts(machine_class)
-    start(world, "target")
-    record = start(world, "cart")
-    commit(world, record, ["remind", "r", 5, 0, b""])
-    world.run(a.agent_monitor("cart", "target"), a.agent_monitor("cart", "nobody"))
-    start(world, "child", "agent:cart", orphan="continue")
-    world.do(a.agent_stop("cart"))
-    start(world, "cart")
-    machine = world.machine
+    harness = two_hosts(machine_class)
+    start(harness, "target")
+    record = start(harness, "cart")
+    commit(harness, record, ["remind", "r", 5, 0, b""])
+    harness.run(a.agent_monitor("cart", "target"), a.agent_monitor("cart", "nobody"))
+    start(harness, "child", "agent:cart", orphan="continue")
+    harness.do(a.agent_stop("cart"))
+    start(harness, "cart")
+    machine = harness.machine
     assert machine.reminders("cart") == []
     assert machine.downs_for("cart") == []
     assert machine.monitors_of("target") == []

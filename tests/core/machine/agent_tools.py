@@ -10,52 +10,56 @@ from quorate.core.machine import commands as c
 from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 
 ANN, BOB = 101, 102
 """The leases of the hosts `ann` and `bob`."""
 SPACE = "s:q"
 
 
-def two_hosts(machine_class: type[Machine] = Machine) -> World:
-    world = World(machine_class)
-    world.run(c.lease_grant(1000, ANN), c.lease_grant(1000, BOB))
-    return world
+def two_hosts(machine_class: type[Machine] = Machine) -> MachineHarness:
+    harness = MachineHarness(machine_class)
+    harness.run(c.lease_grant(1000, ANN), c.lease_grant(1000, BOB))
+    return harness
 
 
-def start(world: World, name: str, *owners: str, lease: int = ANN, **options: Any) -> AgentRecord:
+def start(
+    harness: MachineHarness, name: str, *owners: str, lease: int = ANN, **options: Any
+) -> AgentRecord:
     """Start `name` on the host of the lease (0 for none), and return its record."""
     host = {ANN: "ann", BOB: "bob", 0: ""}[lease]
     options = {"status": "placed" if lease else "unplaced", "kind": "K", **options}
-    world.do(a.agent_start(name, host=host, lease=lease, owners=owners, **options))
-    return alive(world, name)
+    harness.do(a.agent_start(name, host=host, lease=lease, owners=owners, **options))
+    return alive(harness, name)
 
 
-def alive(world: World, name: str) -> AgentRecord:
+def alive(harness: MachineHarness, name: str) -> AgentRecord:
     """Return the agent's record. Raises if the agent does not exist."""
-    record = world.machine.agent(name)
+    record = harness.machine.agent(name)
     if record is None:
         raise LookupError(f"{name} does not live")
     return record
 
 
-def lives(world: World, *names: str) -> bool:
+def lives(harness: MachineHarness, *names: str) -> bool:
     """Whether exactly these agents exist."""
-    return [record.name for record in world.machine.agents()] == sorted(names)
+    return [record.name for record in harness.machine.agents()] == sorted(names)
 
 
-def commit(world: World, record: AgentRecord, *marks: list[Any], value: bytes = b"v") -> Any:
+def commit(
+    harness: MachineHarness, record: AgentRecord, *marks: list[Any], value: bytes = b"v"
+) -> Any:
     """Write a key named as the agent, and the marks."""
-    return world.do(
+    return harness.do(
         a.agent_commit(record.name, record.epoch, [[SPACE, record.name, value, 1]], marks)
     )
 
 
-def written(world: World, name: str) -> bool:
+def written(harness: MachineHarness, name: str) -> bool:
     """Whether a commit of the agent ever took place."""
-    return world.machine.kv_get(name, SPACE) is not None
+    return harness.machine.kv_get(name, SPACE) is not None
 
 
-def why(world: World, name: str) -> str:
+def why(harness: MachineHarness, name: str) -> str:
     """What the last entry says of the agent."""
-    return [change for who, _, change in world.machine.agent_changes if who == name][-1]
+    return [change for who, _, change in harness.machine.agent_changes if who == name][-1]

@@ -1,6 +1,6 @@
 """Helpers for the state machine's tests: a growing log, clients with sessions, and state images.
 
-A `World` is one machine and the log that it has applied. Nothing here asserts.
+A `MachineHarness` is one machine and the log that it has applied. Nothing here asserts.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from quorate.core.machine.write_batch import EVENT_FIELDS as FIELDS
 Tables = dict[str, dict[bytes, bytes]]
 
 
-class World:
+class MachineHarness:
     """One machine, one log. `run` proposes on a session that opens by itself and acknowledges
     nothing.
     """
@@ -67,9 +67,9 @@ class World:
         return self.store.copy().tables
 
 
-def replay(log: list[list[bytes]], machine_class: type[Machine] = Machine) -> World:
+def replay(log: list[list[bytes]], machine_class: type[Machine] = Machine) -> MachineHarness:
     """Another machine, fed the same log."""
-    world = World(machine_class)
+    harness = MachineHarness(machine_class)
     for batches in log:
-        world.entry(*batches)
-    return world
+        harness.entry(*batches)
+    return harness

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from quorate.core.machine.machine import Machine
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 from tests.core.machine.model import Model
 from tests.core.machine.workload import KEYS, LEASES, LOCKS, NAMES, SPACES, random_command
 
@@ -59,9 +59,9 @@ def assert_same_line(machine: Machine, model: Model, name: str) -> None:
 
 
 def check_model(machine_class: type[Machine], rng: Random, entries: int = 12) -> None:
-    world, model = World(machine_class), Model()
+    harness, model = MachineHarness(machine_class), Model()
     for _ in range(entries):
         some = [random_command(rng) for _ in range(rng.randrange(1, 7))]
         expected = [model.run(command) for command in some]
-        assert world.run(*some) == expected
-        assert_same_state(world.machine, model)
+        assert harness.run(*some) == expected
+        assert_same_state(harness.machine, model)

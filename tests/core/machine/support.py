@@ -8,7 +8,7 @@ from typing import Any
 from quorate.core.machine.machine import Machine
 from tests.core.machine.agent_model import AgentModel
 from tests.core.machine.agent_workload import AGENTS, KEYS, LEASES, SPACE, random_agent
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 
 
 def plain(record: Any) -> list[Any] | None:
@@ -71,14 +71,14 @@ def assert_same_events(machine: Machine, model: AgentModel, downs_before: int) -
 
 
 def check_agents(machine_class: type[Machine], rng: Random, entries: int = 15) -> None:
-    world, model = World(machine_class), AgentModel()
+    harness, model = MachineHarness(machine_class), AgentModel()
     for _ in range(entries):
-        some = [random_agent(rng, world.machine) for _ in range(rng.randrange(1, 7))]
+        some = [random_agent(rng, harness.machine) for _ in range(rng.randrange(1, 7))]
         model.changes, downs_before = [], model.downs_ever
         expected = [model.run(command) for command in some]
-        assert_same_answers(world.run(*some), expected)
-        assert_same_agents(world.machine, model)
-        assert_same_events(world.machine, model, downs_before)
+        assert_same_answers(harness.run(*some), expected)
+        assert_same_agents(harness.machine, model)
+        assert_same_events(harness.machine, model, downs_before)
         if rng.random() < 0.1:
-            world.restart()
-            assert_same_agents(world.machine, model)
+            harness.restart()
+            assert_same_agents(harness.machine, model)

@@ -16,7 +16,7 @@ from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.write_batch import TOLD
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 from tests.core.machine.workload import random_command
 
 SEEDS = 1000 if os.environ.get("QUORATE_SOAK") else 15
@@ -51,7 +51,7 @@ def stamped(rng, key, value, ns):
     return commands.put_stamped(key, rng.choice((value, value, None)), stamp, ns)
 
 
-def some_batch(rng, world, old):
+def some_batch(rng, harness, old):
     if old and rng.random() < 0.1:
         return rng.choice(old[-5:])
     some = [
@@ -67,8 +67,8 @@ def some_batch(rng, world, old):
     if rng.random() < 0.2:
         some[rng.randrange(len(some))] = rng.choice((*ODD, random_command(rng)))
     session = rng.choice((1, 300, limits.IDS_MAX))
-    sent = world._sequences.get(session, 0)
-    batch = world.batch(
+    sent = harness._sequences.get(session, 0)
+    batch = harness.batch(
         *some, session=session, ack_low=rng.choice((0, 0, sent, sent + 1, sent + 2))
     )
     old.append(batch)
@@ -78,8 +78,8 @@ def some_batch(rng, world, old):
     return batch
 
 
-def seen(world, batches):
-    one = world.machine
+def seen(harness, batches):
+    one = harness.machine
     try:
         applied = one.apply(one.applied_index + 1, 1 << 33, batches)
     except QuorateError as error:
@@ -90,12 +90,12 @@ def seen(world, batches):
 
 def compare(make, seeds):
     for seed in range(seeds):
-        rng, plain, other, old = Random(seed), World(OneByOne), World(make), []
+        rng, plain, other, old = Random(seed), MachineHarness(OneByOne), MachineHarness(make), []
         first = rng.choice((0, 65_000, (1 << 32) - 500))
-        for world in (plain, other):
-            world.store.put("meta", b"machine", codec.dumps({"revision": first}))
-            world.machine.reload()
-            world.run(commands.lease_grant(1000, 7))
+        for harness in (plain, other):
+            harness.store.put("meta", b"machine", codec.dumps({"revision": first}))
+            harness.machine.reload()
+            harness.run(commands.lease_grant(1000, 7))
         for _ in range(ENTRIES):
             batches = [some_batch(rng, plain, old) for _ in range(rng.choice((0, 1, 1, 1, 2, 3)))]
             assert seen(plain, batches) == seen(other, batches), seed
@@ -113,10 +113,10 @@ def test_random_histories_come_to_the_same(short, monkeypatch):
 
 @pytest.mark.parametrize("size", [limits.VALUE_BYTES_MAX, limits.VALUE_BYTES_MAX + 1])
 def test_values_at_the_limit_come_to_the_same(short, size):
-    both = World(OneByOne), World(short)
-    for world in both:
-        world.do(commands.put("a", b""))
-        world.run(*[commands.put("a", b"")] * 8, commands.put("b", bytes(size)))
+    both = MachineHarness(OneByOne), MachineHarness(short)
+    for harness in both:
+        harness.do(commands.put("a", b""))
+        harness.run(*[commands.put("a", b"")] * 8, commands.put("b", bytes(size)))
     assert both[0].image() == both[1].image()
 
 
@@ -137,12 +137,12 @@ def test_an_injected_difference_is_found(short, monkeypatch, plant):
 
 
 def test_the_history_is_whole_across_rows_and_restarts():
-    rng, world = Random(1), World()
+    rng, harness = Random(1), MachineHarness()
     for revision in range(1, 300):
-        world.do(commands.put("a", bytes(rng.choice((0, 100, 100, 100, 9000)))))
+        harness.do(commands.put("a", bytes(rng.choice((0, 100, 100, 100, 9000)))))
         if rng.random() < 0.1:
-            world.restart()
+            harness.restart()
         first = rng.randint(1, revision)
-        events, following = world.machine._events.read(first, 1000)
+        events, following = harness.machine._events.read(first, 1000)
         assert [*(event.version for event in events), following] == [*range(first, revision + 2)]
-    assert 10 < len(world.image()["events"]) < 60
+    assert 10 < len(harness.image()["events"]) < 60

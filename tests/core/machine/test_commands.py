@@ -16,7 +16,7 @@ from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits, ops, results
 from quorate.core.machine.commands import UnsupportedCommand
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 from tests.core.machine.properties import random_log
 
 pytestmark = pytest.mark.quick
@@ -68,7 +68,7 @@ MISTAKES: list[tuple[Any, str]] = [
 
 
 @pytest.mark.parametrize(("command", "text"), OVER_LIMITS)
-def test_what_is_over_a_limit_is_refused_before_proposing(command: c.Command, text: str) -> None:
+def test_a_command_over_a_limit_is_refused_before_proposing(command: c.Command, text: str) -> None:
     with pytest.raises(LimitExceeded, match=text):
         c.validate(command)
 
@@ -79,8 +79,8 @@ def test_a_mistake_is_explained_before_proposing(command: c.Command, text: str) 
         c.validate(command)
 
 
-def test_what_is_at_its_limit_is_taken_and_fits_the_storage_engine() -> None:
-    world = World()
+def test_a_command_at_its_limit_is_accepted_and_fits_the_storage_engine() -> None:
+    harness = MachineHarness()
     key, ns = "k" * limits.KEY_BYTES_MAX, "n" * limits.NAMESPACE_BYTES_MAX
     full = [
         c.lease_grant(limits.LEASE_TTL_MS_MAX, 7),
@@ -90,26 +90,26 @@ def test_what_is_at_its_limit_is_taken_and_fits_the_storage_engine() -> None:
     ]
     for command in full:
         c.validate(command)
-    assert not any(map(results.is_failed, world.run(*full)))
-    longest = max(len(key) for table in world.image().values() for key in table)
+    assert not any(map(results.is_failed, harness.run(*full)))
+    longest = max(len(key) for table in harness.image().values() for key in table)
     assert longest <= 511, "LMDB's longest key"
 
 
 def test_malformed_commands_in_the_log_are_answered_and_change_nothing() -> None:
-    world = World()
-    world.run(c.put("k", b"v"))
+    harness = MachineHarness()
+    harness.run(c.put("k", b"v"))
     sent = [command for command, _ in (*OVER_LIMITS, *MISTAKES) if command[:1] and command[0] < 90]
     sent = [command for command in sent if command[0] != ops.GET]
     sent = [command for command in sent if "\ud800" not in command]
-    assert world.run(*sent) == [results.MALFORMED] * len(sent)
-    assert world.machine.revision == 1
+    assert harness.run(*sent) == [results.MALFORMED] * len(sent)
+    assert harness.machine.revision == 1
     with pytest.raises(UsageError, match="put k: the command is malformed"):
         results.raise_for(results.MALFORMED, "put k")
 
 
 def test_malformed_batches_are_skipped() -> None:
-    world = World()
-    world.run(c.put("k", b"v"))
+    harness = MachineHarness()
+    harness.run(c.put("k", b"v"))
     rubbish: list[Any] = [
         None,
         [],
@@ -135,10 +135,10 @@ def test_malformed_batches_are_skipped() -> None:
         [1, 1, 0, [[1 << 64, 10], [True, 10], [5, True]]],
     ]
     for batch in rubbish:
-        assert world.entry(codec.dumps(batch)) == []
-    assert world.entry(b"", b"\xff", b"\x81") == []
-    assert world.machine.revision == 1
-    assert world.do(c.put("k", b"w")) == [2, 2]
+        assert harness.entry(codec.dumps(batch)) == []
+    assert harness.entry(b"", b"\xff", b"\x81") == []
+    assert harness.machine.revision == 1
+    assert harness.do(c.put("k", b"w")) == [2, 2]
 
 
 @pytest.mark.parametrize(
@@ -152,15 +152,15 @@ def test_malformed_batches_are_skipped() -> None:
     ],
 )
 def test_a_newer_command_stops_the_host_before_anything_changed(batch: list[Any]) -> None:
-    world = World()
-    world.do(c.put("k", b"v"))
-    before, digest = world.image(), world.machine.digest
-    good = world.batch(c.put("k", b"not yet"))
+    harness = MachineHarness()
+    harness.do(c.put("k", b"v"))
+    before, digest = harness.image(), harness.machine.digest
+    good = harness.batch(c.put("k", b"not yet"))
     with pytest.raises(UnsupportedCommand, match="upgrade"):
-        world.entry(good, codec.dumps(batch))
-    assert world.machine.applied_index == 1
-    assert world.machine.digest == digest
-    assert world.image() == before
+        harness.entry(good, codec.dumps(batch))
+    assert harness.machine.applied_index == 1
+    assert harness.machine.digest == digest
+    assert harness.image() == before
     assert issubclass(UnsupportedCommand, InvariantBroken)
 
 
@@ -168,49 +168,49 @@ def test_a_newer_command_stops_the_host_before_anything_changed(batch: list[Any]
 @settings(max_examples=200, deadline=None)
 def test_any_bytes_are_answered_alike_or_stop_the_host(noise: bytes, rng: Random) -> None:
     """Random bytes, and good batches with bytes changed: two machines agree, whatever it was."""
-    good = random_log(Random(rng.randrange(20)), World().machine_class, entries=4).log
+    good = random_log(Random(rng.randrange(20)), MachineHarness().machine_class, entries=4).log
     bad = [noise]
     for batch in (batch for entry in good for batch in entry):
         changed = bytearray(batch)
         for _ in range(rng.randrange(1, 4)):
             changed[rng.randrange(len(changed))] = rng.randrange(256)
         bad.append(bytes(changed))
-    one, other = World(), World()
+    one, other = MachineHarness(), MachineHarness()
     for batch in bad:
         outcomes: list[Any] = []
-        for world in (one, other):
+        for harness in (one, other):
             try:
-                outcomes.append(world.entry(batch))
+                outcomes.append(harness.entry(batch))
             except UnsupportedCommand:
-                world.log.pop()
+                harness.log.pop()
                 outcomes.append("stopped")
         assert outcomes[0] == outcomes[1]
     assert one.image() == other.image()
 
 
 def test_entries_come_in_order() -> None:
-    world = World()
-    world.do(c.put("k", b"v"))
+    harness = MachineHarness()
+    harness.do(c.put("k", b"v"))
     for index in (0, 1, 3):
         with pytest.raises(InvariantBroken, match=f"entry {index} was handed"):
-            world.machine.apply(index, 1, [])
-    assert world.entry() == []
-    assert world.machine.applied_index == 2
-    world.restart()
+            harness.machine.apply(index, 1, [])
+    assert harness.entry() == []
+    assert harness.machine.applied_index == 2
+    harness.restart()
     with pytest.raises(InvariantBroken):
-        world.machine.apply(2, 1, [])
-    assert world.machine.apply(3, 4, []) == []
-    assert world.machine.applied_term == 4
+        harness.machine.apply(2, 1, [])
+    assert harness.machine.apply(3, 4, []) == []
+    assert harness.machine.applied_term == 4
 
 
 def test_a_machine_that_failed_inside_an_entry_neither_applies_nor_flushes() -> None:
-    world = World()
-    world.do(c.put("k", b"v"))
-    put, world.store.put = world.store.put, None  # type: ignore[method-assign]
-    broken = World().machine_class(world.store)
-    world.store.put = put  # type: ignore[method-assign]
+    harness = MachineHarness()
+    harness.do(c.put("k", b"v"))
+    put, harness.store.put = harness.store.put, None  # type: ignore[method-assign]
+    broken = MachineHarness().machine_class(harness.store)
+    harness.store.put = put  # type: ignore[method-assign]
     with pytest.raises(TypeError):
-        broken.apply(1, 1, [world.batch(c.put("k", b"w"), session=8)])
+        broken.apply(1, 1, [harness.batch(c.put("k", b"w"), session=8)])
     with pytest.raises(InvariantBroken, match="failed inside entry"):
         broken.before_flush()
     with pytest.raises(InvariantBroken, match="failed inside entry"):

@@ -13,7 +13,7 @@ from quorate.core.machine.limits import EVENTS_KEEP_BYTES, EVENTS_ROW_BYTES
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import EVENTS, META
 from quorate.core.machine.write_batch import STEPS, TOPICS
-from tests.core.machine.harness import World, replay
+from tests.core.machine.harness import MachineHarness, replay
 
 KIB = 1024
 
@@ -22,44 +22,44 @@ def limit(size_bytes):
     return c.put(LIMIT_KEY, codec.dumps(size_bytes), ns=LIMIT_NAMESPACE)
 
 
-def stored_bytes(world):
-    return sum(map(len, world.image()[EVENTS].values()))
+def stored_bytes(harness):
+    return sum(map(len, harness.image()[EVENTS].values()))
 
 
-def check_readable(world):
+def check_readable(harness):
     """Everything from the oldest revision on can be read, and nothing before it."""
-    oldest = world.machine.events_oldest_revision
+    oldest = harness.machine.events_oldest_revision
     found, revision = [], oldest
-    while revision <= world.machine.revision:
-        page, revision = world.machine.read_events(revision)
+    while revision <= harness.machine.revision:
+        page, revision = harness.machine.read_events(revision)
         found += page
-    assert found == [event for event in world.events if event.revision >= oldest]
+    assert found == [event for event in harness.events if event.revision >= oldest]
     if oldest > 1:
         with pytest.raises(Compacted):
-            world.machine.read_events(oldest - 1)
+            harness.machine.read_events(oldest - 1)
 
 
 def write_at_random(seed):
-    rng, world, bytes_max = Random(seed), World(), 200 * KIB
-    world.do(limit(bytes_max))
+    rng, harness, bytes_max = Random(seed), MachineHarness(), 200 * KIB
+    harness.do(limit(bytes_max))
     for _ in range(150):
         if rng.random() < 0.05:
-            world.do(limit(bytes_max := rng.choice((1, 50, 200, 500)) * KIB))
+            harness.do(limit(bytes_max := rng.choice((1, 50, 200, 500)) * KIB))
         sizes = rng.choices((1, 3 * KIB, 40 * KIB, 300 * KIB), (9, 9, 3, 1), k=rng.randint(1, 3))
-        world.run(*(c.put(rng.choice("abc"), bytes(size)) for size in sizes))
+        harness.run(*(c.put(rng.choice("abc"), bytes(size)) for size in sizes))
         if rng.random() < 0.2:
-            world.restart()
-        assert stored_bytes(world) <= bytes_max + EVENTS_ROW_BYTES, "too much is kept"
-        check_readable(world)
-    return world
+            harness.restart()
+        assert stored_bytes(harness) <= bytes_max + EVENTS_ROW_BYTES, "too much is kept"
+        check_readable(harness)
+    return harness
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_the_history_is_within_its_limit_and_the_same_on_every_host(seed):
-    world = write_at_random(seed)
-    other = replay(world.log)
-    assert other.image()[EVENTS] == world.image()[EVENTS]
-    assert other.machine.events_oldest_revision == world.machine.events_oldest_revision
+    harness = write_at_random(seed)
+    other = replay(harness.log)
+    assert other.image()[EVENTS] == harness.image()[EVENTS]
+    assert other.machine.events_oldest_revision == harness.machine.events_oldest_revision
 
 
 def test_injected_ignoring_of_the_limit_is_caught(monkeypatch):
@@ -69,50 +69,50 @@ def test_injected_ignoring_of_the_limit_is_caught(monkeypatch):
 
 
 def test_no_more_is_deleted_than_the_limit_requires():
-    world = World()
-    world.do(limit(1000 * KIB))
+    harness = MachineHarness()
+    harness.do(limit(1000 * KIB))
     for _ in range(100):
-        world.do(c.put("k", bytes(20 * KIB)))
-    assert 975 * KIB < stored_bytes(world) <= 1000 * KIB
+        harness.do(c.put("k", bytes(20 * KIB)))
+    assert 975 * KIB < stored_bytes(harness) <= 1000 * KIB
 
 
 @pytest.mark.parametrize("value", [b"\xff", codec.dumps("much"), codec.dumps(None)])
 def test_an_unreadable_limit_means_the_default(value):
-    world = World()
-    world.do(c.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE))
-    assert world.machine.events_bytes_max == EVENTS_KEEP_BYTES
+    harness = MachineHarness()
+    harness.do(c.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE))
+    assert harness.machine.events_bytes_max == EVENTS_KEEP_BYTES
 
 
 def test_the_long_history_of_an_earlier_release_shrinks_in_bounded_steps(monkeypatch):
-    world = World()
+    harness = MachineHarness()
     for _ in range(100):
-        world.do(c.put("k", bytes(20 * KIB)))
-    world.restart()
-    meta = codec.loads(world.store.get(META, META_KEY))
+        harness.do(c.put("k", bytes(20 * KIB)))
+    harness.restart()
+    meta = codec.loads(harness.store.get(META, META_KEY))
     del meta["events_bytes"], meta["events_trimming"]
-    world.store.put(META, META_KEY, codec.dumps(meta))
+    harness.store.put(META, META_KEY, codec.dumps(meta))
     monkeypatch.setattr(events, "EVENTS_KEEP_BYTES", 200 * KIB)
     monkeypatch.setattr(events, "EVENTS_TRIM_BYTES", 100 * KIB)
-    world.machine.reload()
-    while world.machine.is_trimming_events:
-        before = stored_bytes(world)
-        world.entry()
-        world.restart()
-        assert before - stored_bytes(world) <= 121 * KIB
-        check_readable(world)
-    assert 175 * KIB < stored_bytes(world) <= 200 * KIB
+    harness.machine.reload()
+    while harness.machine.is_trimming_events:
+        before = stored_bytes(harness)
+        harness.entry()
+        harness.restart()
+        assert before - stored_bytes(harness) <= 121 * KIB
+        check_readable(harness)
+    assert 175 * KIB < stored_bytes(harness) <= 200 * KIB
 
 
 def test_stamped_records_and_topic_messages_are_left_out():
-    world = World()
-    world.run(*(c.put_stamped(f"k{n}", b"v", 1, "s:carts") for n in range(20)))
-    world.run(*(c.put_stamped(f"k{n}", b"v", 1, "s:carts") for n in range(20)))
-    world.run(
+    harness = MachineHarness()
+    harness.run(*(c.put_stamped(f"k{n}", b"v", 1, "s:carts") for n in range(20)))
+    harness.run(*(c.put_stamped(f"k{n}", b"v", 1, "s:carts") for n in range(20)))
+    harness.run(
         c.put("m*topic*1", b"v", ns=TOPICS),
         c.put_stamped("k", b"v", 1, "s:carts"),
         c.put("plain", b"v", ns="s:carts"),
         c.put_stamped("run*step", b"v", 1, STEPS),
     )
-    found, following = world.machine.read_events(0)
+    found, following = harness.machine.read_events(0)
     assert [event.key for event in found] == ["plain", "run*step"]
-    assert following == world.machine.revision + 1
+    assert following == harness.machine.revision + 1

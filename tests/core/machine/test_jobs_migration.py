@@ -15,7 +15,7 @@ from quorate.core.machine.jobs.job_rows import STATUSES, JobRow
 from quorate.core.machine.jobs.jobs import Jobs
 from quorate.core.machine.results import JOBS_MOVED
 from quorate.core.machine.store import JOBS
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 
 NOW = 5000
 FIELDS = (13, 14, 20)
@@ -45,67 +45,67 @@ def old_put(id_: str, row: JobRow, fields: int = 20, value: bytes = b"") -> c.Co
     return c.txn([c.compare(key, "mod", "=", 0, old.JOBS)], then)
 
 
-def old_world(ready: int = 3) -> World:
-    world = World()
-    world.do(c.put("q", codec.dumps([2, 0.1, 10.0, 60.0, 10_000, []]), ns=old.QUEUES))
-    world.do(c.put("unused", codec.dumps([5, 0.1, 10.0, 3600.0, 1_000_000, []]), ns=old.QUEUES))
-    world.run(*(old_put(f"r{999 - at}", JobRow(1, at), FIELDS[at % 3]) for at in range(ready)))
-    world.run(
+def old_world(ready: int = 3) -> MachineHarness:
+    harness = MachineHarness()
+    harness.do(c.put("q", codec.dumps([2, 0.1, 10.0, 60.0, 10_000, []]), ns=old.QUEUES))
+    harness.do(c.put("unused", codec.dumps([5, 0.1, 10.0, 3600.0, 1_000_000, []]), ns=old.QUEUES))
+    harness.run(*(old_put(f"r{999 - at}", JobRow(1, at), FIELDS[at % 3]) for at in range(ready)))
+    harness.run(
         old_put("running", JobRow(1, 1, {"c": "x"}, "running", token=3, taker=7, ttl_ms=500)),
         old_put("delayed", JobRow(0, 1, due_ms=NOW + 100), value=bytes(5000)),
         old_put("done", JobRow(1, 1, None, "done", NOW + 200, token=2, accepted=[2])),
         old_put("failed", JobRow(1, 1, None, "failed", failures=2, errors=["a", "b"])),
     )
-    return world
+    return harness
 
 
-def seen(world: World) -> Any:
-    jobs = world.machine.jobs
+def seen(harness: MachineHarness) -> Any:
+    jobs = harness.machine.jobs
     listed = jobs.rows("q", "", 2000)
     figures = {**jobs.figures("q", NOW), "oldest_s": None}
     values = [jobs.get("q", id_) for id_, _ in listed]
     return listed, values, figures, codec.dumps(list(jobs.rules("q"))), jobs.queues("", 9)
 
 
-def finish(world: World) -> int:
+def finish(harness: MachineHarness) -> int:
     sweeps = 0
-    while world.machine.jobs.due_ms() == 0:
-        world.do(jc.sweep(NOW))
+    while harness.machine.jobs.due_ms() == 0:
+        harness.do(jc.sweep(NOW))
         sweeps += 1
     return sweeps
 
 
 def test_readers_see_the_same_jobs_before_during_and_after_the_move() -> None:
-    world = old_world(300)
-    before, sweeps = seen(world), 0
+    harness = old_world(300)
+    before, sweeps = seen(harness), 0
     assert (len(before[0]), before[2]["depth"], before[2]["failed"]) == (304, 302, 1)
-    while world.machine.jobs.due_ms() == 0:
-        world.do(jc.sweep(NOW))
-        assert len(world.machine.entry_events) <= 8 * 3 * limits.JOBS_MOVED_MAX
-        world.restart()
-        assert seen(world) == before
+    while harness.machine.jobs.due_ms() == 0:
+        harness.do(jc.sweep(NOW))
+        assert len(harness.machine.entry_events) <= 8 * 3 * limits.JOBS_MOVED_MAX
+        harness.restart()
+        assert seen(harness) == before
         sweeps += 1
     assert sweeps == 2
-    assert world.machine.kv_count() == 0
-    assert b"ounused*" not in world.image()[JOBS]
-    assert world.machine.jobs.due_ms() == NOW + 100
-    world.do(jc.sweep(NOW + 200))
-    assert world.machine.jobs.row("q", "done") is None
-    taken = world.do(jc.exchange("q", NOW, [], jc.Take(0, 1000, 500, 1)))[2]
+    assert harness.machine.kv_count() == 0
+    assert b"ounused*" not in harness.image()[JOBS]
+    assert harness.machine.jobs.due_ms() == NOW + 100
+    harness.do(jc.sweep(NOW + 200))
+    assert harness.machine.jobs.row("q", "done") is None
+    taken = harness.do(jc.exchange("q", NOW, [], jc.Take(0, 1000, 500, 1)))[2]
     assert taken == ["delayed", *(f"r{999 - at}" for at in range(300))]
 
 
 def test_a_running_job_keeps_its_token_and_the_next_token_is_higher() -> None:
-    world = old_world()
+    harness = old_world()
     again = jc.Take(0, 1, 500, 7, mode=jc.REPEATED, id="running")
-    assert world.do(jc.exchange("q", NOW, [], again))[2] == ["running"]
+    assert harness.do(jc.exchange("q", NOW, [], again))[2] == ["running"]
     reports = [("done", 2, "done", b""), ("running", 3, "extend", None), ("r999", 3, "done", b"")]
-    assert world.do(jc.exchange("q", NOW, reports))[1] == [2]
-    world.do(jc.exchange("q", NOW, [("running", 3, "release", 0)]))
-    finish(world)
-    revision, _, taken = world.do(jc.exchange("q", NOW, [], jc.Take(0, 9, 500, 8)))
+    assert harness.do(jc.exchange("q", NOW, reports))[1] == [2]
+    harness.do(jc.exchange("q", NOW, [("running", 3, "release", 0)]))
+    finish(harness)
+    revision, _, taken = harness.do(jc.exchange("q", NOW, [], jc.Take(0, 9, 500, 8)))
     assert sorted(taken) == ["r997", "r998", "r999", "running"]
-    assert world.machine.jobs.row("q", "running").token == revision > 3
+    assert harness.machine.jobs.row("q", "running").token == revision > 3
 
 
 @pytest.mark.parametrize("is_injected", [False, True])
@@ -114,34 +114,34 @@ def test_a_late_transaction_neither_loses_nor_duplicates_a_job(
 ) -> None:
     if is_injected:
         monkeypatch.setattr(Jobs, "guarding", lambda _, run: run)
-    world = old_world()
-    world.do(c.tick(1, 1, NOW, 0, 6))
-    assert world.do(old_put("early", JobRow(1, 9)))[1] is True
-    world.do(jc.put("q", NOW, [("early", b"second", None), ("new", b"", None)]))
-    finish(world)
-    world.restart()
-    assert world.machine.jobs.get("q", "early")[1] == b"early"
-    assert world.machine.jobs.figures("q", NOW)["put_total"] == 9
-    answers = world.run(old_put("late", JobRow(1, 9)), old_put("early", JobRow(1, 9)))
+    harness = old_world()
+    harness.do(c.tick(1, 1, NOW, 0, 6))
+    assert harness.do(old_put("early", JobRow(1, 9)))[1] is True
+    harness.do(jc.put("q", NOW, [("early", b"second", None), ("new", b"", None)]))
+    finish(harness)
+    harness.restart()
+    assert harness.machine.jobs.get("q", "early")[1] == b"early"
+    assert harness.machine.jobs.figures("q", NOW)["put_total"] == 9
+    answers = harness.run(old_put("late", JobRow(1, 9)), old_put("early", JobRow(1, 9)))
     assert (answers == [JOBS_MOVED] * 2) is not is_injected
 
 
 def test_a_deleted_queue_does_not_come_back_from_the_old_rows() -> None:
-    world, cursor = old_world(400), ""
+    harness, cursor = old_world(400), ""
     while cursor is not None:
-        cursor = world.do(jc.purge("q", NOW, STATUSES, cursor, delete=True))[2]
-    world.restart()
-    assert seen(world)[0] == []
-    assert (world.machine.jobs.rules("q").tries, world.machine.jobs.queues("", 9)) == (
+        cursor = harness.do(jc.purge("q", NOW, STATUSES, cursor, delete=True))[2]
+    harness.restart()
+    assert seen(harness)[0] == []
+    assert (harness.machine.jobs.rules("q").tries, harness.machine.jobs.queues("", 9)) == (
         5,
         ["unused"],
     )
 
 
 def test_large_values_move_a_few_at_a_time() -> None:
-    world = old_world(0)
-    world.run(*(old_put(f"r{at}", JobRow(1, at), value=bytes(1_000_000)) for at in range(12)))
-    assert finish(world) == 3
+    harness = old_world(0)
+    harness.run(*(old_put(f"r{at}", JobRow(1, at), value=bytes(1_000_000)) for at in range(12)))
+    assert finish(harness) == 3
 
 
 @pytest.mark.parametrize(
@@ -149,10 +149,10 @@ def test_large_values_move_a_few_at_a_time() -> None:
     [b"\xff", *map(codec.dumps, (5, {}, [], [9, 1], [1, -1], [1, 0.5], [1, 1, None, "odd"]))],
 )
 def test_a_row_that_no_release_wrote_becomes_a_failed_job(data: bytes) -> None:
-    world = World()
+    harness = MachineHarness()
     keys = ("q*a", "q", "*", "x" * 400 + "*a")
-    world.run(*(c.put(key, data, ns=ns) for ns in old.NAMESPACES for key in keys))
-    finish(world)
-    world.restart()
-    assert world.machine.kv_count() == 0
-    assert world.machine.jobs.row("q", "a").errors == [old.UNREADABLE]
+    harness.run(*(c.put(key, data, ns=ns) for ns in old.NAMESPACES for key in keys))
+    finish(harness)
+    harness.restart()
+    assert harness.machine.kv_count() == 0
+    assert harness.machine.jobs.row("q", "a").errors == [old.UNREADABLE]

@@ -14,7 +14,7 @@ from quorate.core.machine.jobs import job_commands as jc
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.machine.jobs.job_rows import STATUSES, JobRow, Rules
 from quorate.core.machine.store import JOBS
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 from tests.core.machine.job_model import ModelQueue, expire_takes
 
 NAMES = ("q", "q!")
@@ -35,14 +35,14 @@ class Run:
 
     def __init__(self, random: Any) -> None:
         self.random, self.now_ms, self.takers = random, 1000, 0
-        self.world, self.twin = World(), World()
+        self.harness, self.twin = MachineHarness(), MachineHarness()
         self.queues = {name: ModelQueue() for name in NAMES}
         self.takes: list[tuple[str, jc.Take]] = []
         self.tokens: list[tuple[str, str, int]] = []
         self.do(commands.tick(1, 1, self.now_ms, 0, commands.KEY_ORDER_VERSION))
 
     def do(self, command: jc.Command) -> Any:
-        result = self.world.do(command)
+        result = self.harness.do(command)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(index, "HEAD_ROWS_MAX", 2)
             patch.setattr(index, "HEAD_READ_ROWS", 2)
@@ -50,7 +50,7 @@ class Run:
             patch.setattr(table, "CACHED_STATES_MAX", 4)
             assert self.twin.do(command) == result
             self.twin.machine.jobs.figures(self.random.choice(NAMES), self.now_ms)
-        assert self.twin.machine.digest == self.world.machine.digest
+        assert self.twin.machine.digest == self.harness.machine.digest
         return result
 
     def id(self) -> str:
@@ -84,7 +84,7 @@ class Run:
             queue.start(id_, revision, take, now_ms)
             self.tokens.append((name, id_, revision))
         for id_, row in queue.rows.items():  # a take fails the expired jobs that it meets
-            is_failed = self.world.machine.jobs.row(name, id_).status == "failed"
+            is_failed = self.harness.machine.jobs.row(name, id_).status == "failed"
             if is_failed and 0 < row.deadline_ms <= now_ms:
                 queue.rows[id_] = row.missed(queue.rules, now_ms)
         assert len(taken) == take.count or not queue.takeable(take.stage), "a job was left"
@@ -98,7 +98,7 @@ class Run:
             assert self.do(jc.exchange(name, self.now_ms, [], take))[2] == []
 
     def expire(self, name: str, queue: ModelQueue) -> None:
-        running = sorted(self.world.machine.jobs.takes().items())
+        running = sorted(self.harness.machine.jobs.takes().items())
         chosen = [(job, row, self.random.random() < 0.2) for job, row in running]
         chosen = [one for one in chosen if self.random.random() < 0.5]
         takes = [(*job, row.revision - is_stale) for job, row, is_stale in chosen]
@@ -146,7 +146,7 @@ class Run:
         self.compare()
 
     def compare(self) -> None:
-        jobs = self.world.machine.jobs
+        jobs = self.harness.machine.jobs
         for name, queue in self.queues.items():
             found = {id_: _plain(row) for id_, row in jobs.rows(name, "", 100)}
             assert found == {id_: _plain(row) for id_, row in queue.rows.items()}
@@ -159,12 +159,12 @@ class Run:
 
     def end(self) -> None:
         """Once the queues are deleted, nothing of them remains."""
-        assert self.world.image()[JOBS] == self.twin.image()[JOBS]
+        assert self.harness.image()[JOBS] == self.twin.image()[JOBS]
         for name in NAMES:
             self.do(jc.purge(name, self.now_ms, STATUSES, delete=True))
         self.do(jc.sweep(limits.JOB_TIME_MS_MAX))
-        assert list(self.world.image()[JOBS]) == [b"s"]
-        assert self.world.machine.jobs.due_ms() is None
+        assert list(self.harness.image()[JOBS]) == [b"s"]
+        assert self.harness.machine.jobs.due_ms() is None
 
 
 def _plain(row: JobRow) -> JobRow:

@@ -10,61 +10,61 @@ from quorate.core.machine import commands as c
 from quorate.core.machine import kv, limits, results, timestamped_records
 from quorate.core.machine.large_values import LargeValues, reference_to, references_in
 from quorate.core.machine.store import KV, LARGE
-from tests.core.machine.harness import World, replay
+from tests.core.machine.harness import MachineHarness, replay
 
 LEASE = 7
 
 
 def started():
-    world = World()
-    world.run(c.tick(1, 1, 1000, 0, c.LARGE_VERSION), c.lease_grant(1000, LEASE))
-    return world
+    harness = MachineHarness()
+    harness.run(c.tick(1, 1, 1000, 0, c.LARGE_VERSION), c.lease_grant(1000, LEASE))
+    return harness
 
 
-def wait(world, ms):
-    world.do(c.tick(1, 1, world.machine.time.ms + ms, 0))
+def wait(harness, ms):
+    harness.do(c.tick(1, 1, harness.machine.time.ms + ms, 0))
 
 
-def upload(world, number, chunks=2, sent=None):
+def upload(harness, number, chunks=2, sent=None):
     id_ = number.to_bytes(limits.UPLOAD_ID_BYTES)
     positions = range(chunks) if sent is None else sent
-    world.run(*(c.put_chunk(id_, chunks, at, b"%d." % at) for at in positions))
+    harness.run(*(c.put_chunk(id_, chunks, at, b"%d." % at) for at in positions))
     return reference_to(id_, chunks, 2 * chunks, number.to_bytes(32))
 
 
 def test_a_write_needs_every_chunk_and_a_rejection_is_not_remembered():
-    world = started()
-    reference = upload(world, 1, 3, sent=(2, 0, 0))
+    harness = started()
+    reference = upload(harness, 1, 3, sent=(2, 0, 0))
     write = c.once(bytes(16), 0, c.with_uploads([reference], c.put("k", reference)))
-    assert world.do(write) == results.UPLOAD_GONE and world.machine.kv_get("k") is None
-    upload(world, 1, 3, sent=(1,))
-    assert not results.is_failed(world.do(write))
-    assert world.machine.large_value(reference) == b"0.1.2."
+    assert harness.do(write) == results.UPLOAD_GONE and harness.machine.kv_get("k") is None
+    upload(harness, 1, 3, sent=(1,))
+    assert not results.is_failed(harness.do(write))
+    assert harness.machine.large_value(reference) == b"0.1.2."
 
 
 def test_an_upload_expires_unless_it_is_held():
-    world = started()
-    unused, held = upload(world, 1), upload(world, 2)
-    world.do(c.put("k", held))
-    wait(world, limits.UPLOAD_KEPT_MS - 1)
-    assert world.machine.large_value(unused)
-    wait(world, 1)
-    assert world.do(c.with_uploads([unused], c.put("k", unused))) == results.UPLOAD_GONE
-    assert world.machine.next_deadline_ms() is None
-    world.do(c.delete("k"))
-    wait(world, limits.RELEASED_KEPT_MS - 1)
-    assert world.machine.large_value(held)
-    wait(world, 1)
-    assert not world.store.tables[LARGE]
+    harness = started()
+    unused, held = upload(harness, 1), upload(harness, 2)
+    harness.do(c.put("k", held))
+    wait(harness, limits.UPLOAD_KEPT_MS - 1)
+    assert harness.machine.large_value(unused)
+    wait(harness, 1)
+    assert harness.do(c.with_uploads([unused], c.put("k", unused))) == results.UPLOAD_GONE
+    assert harness.machine.next_deadline_ms() is None
+    harness.do(c.delete("k"))
+    wait(harness, limits.RELEASED_KEPT_MS - 1)
+    assert harness.machine.large_value(held)
+    wait(harness, 1)
+    assert not harness.store.tables[LARGE]
 
 
 def test_a_tick_deletes_a_bounded_batch():
-    world = started()
+    harness = started()
     for number in range(5):
-        upload(world, number, limits.COLLECTED_CHUNKS_MAX // 2)
+        upload(harness, number, limits.COLLECTED_CHUNKS_MAX // 2)
     for left in (3, 1, 0):
-        wait(world, limits.UPLOAD_KEPT_MS)
-        assert world.machine.statistics()["large_values"] == left
+        wait(harness, limits.UPLOAD_KEPT_MS)
+        assert harness.machine.statistics()["large_values"] == left
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_bad_commands_are_rejected(command):
 
 
 def random_history(seed):
-    rng, world, references = Random(seed), started(), []
+    rng, harness, references = Random(seed), started(), []
 
     def key():
         return rng.choice("abcdef")
@@ -99,7 +99,7 @@ def random_history(seed):
 
     for step in range(120):
         if rng.random() < 0.2:
-            references.append(upload(world, step))
+            references.append(upload(harness, step))
         ways = (
             [c.put(key(), value(), rng.choice((0, 0, LEASE, (50_000, 0))))],
             [c.put(key(), rng.choice((b"", value()))) for _ in range(8)],
@@ -111,21 +111,21 @@ def random_history(seed):
             [c.delete_prefix(key())],
             [c.lease_revoke(LEASE), c.lease_grant(1000, LEASE)],
         )
-        stored = {one for one in references if world.machine.large_value(one)}
-        world.run(*rng.choice(ways))
+        stored = {one for one in references if harness.machine.large_value(one)}
+        harness.run(*rng.choice(ways))
         if rng.random() < 0.3:
-            wait(world, rng.choice((10_000, 100_000)))
+            wait(harness, rng.choice((10_000, 100_000)))
         if rng.random() < 0.1:
-            world.restart()
-        rows = world.store.tables[KV].values()
+            harness.restart()
+        rows = harness.store.tables[KV].values()
         held = Counter(one for row in rows for one in references_in(row) if one in stored)
-        assert all(map(world.machine.large_value, held)), "a value was lost"
-    world.do(c.delete_prefix(""))
+        assert all(map(harness.machine.large_value, held)), "a value was lost"
+    harness.do(c.delete_prefix(""))
     for _ in range(2):
-        wait(world, limits.UPLOAD_KEPT_MS)
-    assert not world.store.tables[LARGE], "chunks were left"
-    assert world.machine.statistics()["large_values"] == 0
-    assert replay(world.log).machine.digest == world.machine.digest
+        wait(harness, limits.UPLOAD_KEPT_MS)
+    assert not harness.store.tables[LARGE], "chunks were left"
+    assert harness.machine.statistics()["large_values"] == 0
+    assert replay(harness.log).machine.digest == harness.machine.digest
 
 
 @pytest.mark.parametrize("seed", range(8))

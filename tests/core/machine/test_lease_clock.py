@@ -10,10 +10,10 @@ from quorate.core.machine import commands as c
 from quorate.core.machine import results
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import LeaseRecord
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 
 
-def test_a_lease_runs_out_after_its_time_and_keepalives_start_it_anew() -> None:
+def test_a_lease_expires_after_its_ttl_and_keepalives_restart_it() -> None:
     clock = LeaseClock(drift_ratio=0.01)
     clock.on_changes(10.0, [(1, 1000, 7)])
     assert clock.due(11.0) == []
@@ -59,21 +59,21 @@ def test_a_new_leader_gives_every_lease_its_full_time() -> None:
 
 def test_an_expiry_decided_by_an_earlier_leader_is_void() -> None:
     """It is sent again to the next leader, which has answered a keepalive meanwhile."""
-    old, new, world = LeaseClock(), LeaseClock(), World()
-    world.do(c.lease_grant(1000, 1))
-    old.on_become_leader(0.0, world.machine.leases(), term=1)
-    new.on_become_leader(1.5, world.machine.leases(), term=2)
+    old, new, harness = LeaseClock(), LeaseClock(), MachineHarness()
+    harness.do(c.lease_grant(1000, 1))
+    old.on_become_leader(0.0, harness.machine.leases(), term=1)
+    new.on_become_leader(1.5, harness.machine.leases(), term=2)
     (expiry,) = old.due(2.0)
     assert new.keepalive(1, 2.1)
-    late = world.batch(expiry)
-    world.log.append([late])
-    assert world.machine.apply(2, 2, [late]) == [(1, 3, results.STALE_TERM)]
-    assert world.machine.lease(1) is not None
-    world.log.append([world.batch(*new.due(4.0))])
-    assert world.machine.apply(3, 2, world.log[-1]) == [(1, 4, [2, 0])]
+    late = harness.batch(expiry)
+    harness.log.append([late])
+    assert harness.machine.apply(2, 2, [late]) == [(1, 3, results.STALE_TERM)]
+    assert harness.machine.lease(1) is not None
+    harness.log.append([harness.batch(*new.due(4.0))])
+    assert harness.machine.apply(3, 2, harness.log[-1]) == [(1, 4, [2, 0])]
 
 
-def test_a_lease_granted_anew_has_its_own_time() -> None:
+def test_a_regranted_lease_has_its_own_ttl() -> None:
     clock = LeaseClock(drift_ratio=0.0)
     clock.on_changes(0.0, [(1, 1000, 1), (1, 0, 1), (1, 5000, 2)])
     assert clock.due(4.9) == []
@@ -86,21 +86,21 @@ def test_never_early_and_not_much_later_whatever_happens() -> None:
     """
     for seed in range(40):
         rng = Random(seed)
-        clock, world = LeaseClock(drift_ratio=0.0), World()
+        clock, harness = LeaseClock(drift_ratio=0.0), MachineHarness()
         alive: dict[int, float] = {}
         now = 0.0
         for _ in range(120):
             now += 0.1
             lease = rng.randrange(1, 6)
-            world.do(
+            harness.do(
                 rng.choice(
                     (c.lease_grant(1000, lease), c.lease_grant(1000, lease), c.lease_revoke(lease))
                 )
                 if rng.random() < 0.2
                 else c.put("k", b"")
             )
-            clock.on_changes(now, world.machine.lease_changes)
-            for changed, ttl_ms, _ in world.machine.lease_changes:
+            clock.on_changes(now, harness.machine.lease_changes)
+            for changed, ttl_ms, _ in harness.machine.lease_changes:
                 alive.pop(changed, None)
                 if ttl_ms:
                     alive[changed] = now + 1.0
@@ -109,13 +109,13 @@ def test_never_early_and_not_much_later_whatever_happens() -> None:
             for command in clock.due(now):
                 deadline = alive.pop(command[1])
                 assert deadline <= now < deadline + 0.11
-                world.do(command)
-                clock.on_changes(now, world.machine.lease_changes)
+                harness.do(command)
+                clock.on_changes(now, harness.machine.lease_changes)
             due = clock.next_due()
             assert due is None or all(due <= deadline for deadline in alive.values())
 
 
-def test_who_ran_out_while_the_leader_did_not_run_is_heard_first_and_once() -> None:
+def test_a_lease_that_ran_out_during_a_leader_stall_gets_one_grace_period() -> None:
     clock = LeaseClock(drift_ratio=0.0)
     for lease in (1, 2):
         clock.on_granted(lease, 3000, 7, 0.0)

@@ -18,7 +18,7 @@ from quorate.core.machine.store import AGENT_ROWS, AGENTS, META, TABLES
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
 from tests.core.machine.agent_workload import random_agent
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 from tests.core.machine.properties import Workload, any_command, random_log
 
 
@@ -39,7 +39,7 @@ def test_state_on_disk_is_the_state_in_memory(tmp_path: Path, workload: Workload
     for seed in range(4):
         rng = Random(seed)
         log = random_log(rng, Machine, 60, workload).log
-        memory = World()
+        memory = MachineHarness()
         engine, store = open_store(tmp_path / str(seed))
         machine = Machine(store)
         for index, batches in enumerate(log, 1):
@@ -65,7 +65,7 @@ def test_state_on_disk_is_the_state_in_memory(tmp_path: Path, workload: Workload
 def test_a_folder_from_before_agents_opens_and_takes_them(tmp_path: Path) -> None:
     """Its tables are made, and its meta record counts no agents."""
     before = tuple(table for table in TABLES if table not in (AGENTS, AGENT_ROWS))
-    memory = World()
+    memory = MachineHarness()
     memory.run(c.put("k", b"v"), c.lease_grant(1000, 101))
     tables = memory.image()
     assert tables[AGENTS] == tables[AGENT_ROWS] == {}

@@ -11,7 +11,7 @@ from quorate.core.machine import locks as queues
 from quorate.core.machine.commands import Command
 from quorate.core.machine.locks import Line, decode
 from quorate.core.machine.records import Claimant
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 
 AS_RELEASED = "d41275688f1e0c2abd689a4e610469f7"
 """The digest that hosts of commit 78b4aa7 have after `crowd`."""
@@ -35,17 +35,17 @@ def crowd(rng: Random) -> list[Command]:
 
 
 def test_a_long_line_is_the_same_on_hosts_of_the_release() -> None:
-    world, rng = World(), Random(7)
-    world.run(*(c.lease_grant(1000, lease) for lease in LEASES))
+    harness, rng = MachineHarness(), Random(7)
+    harness.run(*(c.lease_grant(1000, lease) for lease in LEASES))
     longest = 0
     for at in range(3000):
-        world.run(*crowd(rng))
-        lock = world.machine.lock("L")
+        harness.run(*crowd(rng))
+        lock = harness.machine.lock("L")
         longest = max(longest, 0 if lock is None else len(lock.waiters))
         if at % 1000 == 500:
-            world.restart()
+            harness.restart()
     assert longest > 80
-    assert world.machine.digest.hex() == AS_RELEASED
+    assert harness.machine.digest.hex() == AS_RELEASED
 
 
 def test_its_bytes_are_those_of_a_plain_list() -> None:
@@ -60,14 +60,14 @@ def test_its_bytes_are_those_of_a_plain_list() -> None:
 
 def cost_of_a_turn(waiting: int) -> int:
     """Count the steps for joining the queue, leaving it, and granting the next holder."""
-    world = World()
-    world.run(c.lease_grant(1000, 1), c.lease_grant(1000, 2))
-    world.run(*(c.lock_acquire("L", 1, b"%d" % at) for at in range(waiting + 3)))
+    harness = MachineHarness()
+    harness.run(c.lease_grant(1000, 1), c.lease_grant(1000, 2))
+    harness.run(*(c.lock_acquire("L", 1, b"%d" % at) for at in range(waiting + 3)))
 
     def turn(at: int) -> None:
-        world.do(c.lock_acquire("L", 2, b"new %d" % at))
-        world.do(c.lock_release("L", 2, b"new %d" % at))
-        world.do(c.lock_release("L", 1, b"%d" % at))
+        harness.do(c.lock_acquire("L", 2, b"new %d" % at))
+        harness.do(c.lock_release("L", 2, b"new %d" % at))
+        harness.do(c.lock_release("L", 1, b"%d" % at))
 
     with Steps():
         turn(0)  # Python 3.13 counts from the second time on

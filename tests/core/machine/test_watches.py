@@ -16,7 +16,7 @@ from quorate.core.machine import commands as c
 from quorate.core.machine import events
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import WatchFilter
-from tests.core.machine.harness import World
+from tests.core.machine.harness import MachineHarness
 
 
 def event(kind: str, key: str, ns: str = "") -> Event:
@@ -45,37 +45,37 @@ def test_filters(wanted: WatchFilter, matches: list[bool]) -> None:
 
 
 def test_live_watchers_do_not_touch_the_store() -> None:
-    world = World()
-    world.run(*[c.put("k", b"v")] * 50)
-    world.store.scan = None  # type: ignore[assignment, method-assign]
-    assert len(world.machine.read_events(1)[0]) == 50
-    assert world.machine.read_events(51) == ([], 51)
-    assert world.machine.read_events(99) == ([], 99)
+    harness = MachineHarness()
+    harness.run(*[c.put("k", b"v")] * 50)
+    harness.store.scan = None  # type: ignore[assignment, method-assign]
+    assert len(harness.machine.read_events(1)[0]) == 50
+    assert harness.machine.read_events(51) == ([], 51)
+    assert harness.machine.read_events(99) == ([], 99)
 
 
-def test_memory_and_store_tell_the_same_scenario(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_and_store_return_the_same_events(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "EVENTS_RING_EVENTS", 10)
     monkeypatch.setattr(events, "EVENTS_ROW_BYTES", 60)
-    world = World()
+    harness = MachineHarness()
     for at in range(30):
-        world.run(c.put(f"k{at}", b"v"), c.txn([], [c.put("x", b""), c.put("y", b"")]))
-    assert world.machine.statistics()["events_in_memory"] <= 20
-    whole, _ = world.machine.read_events(1, 1000)
+        harness.run(c.put(f"k{at}", b"v"), c.txn([], [c.put("x", b""), c.put("y", b"")]))
+    assert harness.machine.statistics()["events_in_memory"] <= 20
+    whole, _ = harness.machine.read_events(1, 1000)
     assert [one.revision for one in whole if one.key != "y"] == list(range(1, 61))
     for start in range(1, 61):
-        found, following = world.machine.read_events(start, 4)
+        found, following = harness.machine.read_events(start, 4)
         assert found == [one for one in whole if start <= one.revision < following]
         assert len(found) <= 5
 
 
-def test_compacted_says_from_where_to_go_on() -> None:
-    world = World(events_keep_revisions=100)
+def test_compacted_names_the_revision_to_resume_from() -> None:
+    harness = MachineHarness(events_keep_revisions=100)
     for _ in range(3):
-        world.run(*[c.put("k", b"v")] * 600)
+        harness.run(*[c.put("k", b"v")] * 600)
     with pytest.raises(Compacted, match="read the current state") as caught:
-        world.machine.read_events(1)
+        harness.machine.read_events(1)
     assert caught.value.oldest_revision == 924
-    assert world.machine.read_events(924, 1)[0][0].revision == 924
+    assert harness.machine.read_events(924, 1)[0][0].revision == 924
 
 
 SCRIPT = """
@@ -107,14 +107,14 @@ def test_the_hash_seed_of_the_process_changes_nothing() -> None:
 
 
 def test_history_in_memory_and_its_pages_are_bounded_in_bytes() -> None:
-    world = World()
+    harness = MachineHarness()
     for at in range(60):
-        world.run(c.put(f"k{at}", bytes(1 << 20)))
-    kept = world.machine.statistics()["events_in_memory_bytes"]
+        harness.run(c.put(f"k{at}", bytes(1 << 20)))
+    kept = harness.machine.statistics()["events_in_memory_bytes"]
     assert isinstance(kept, int) and kept <= 34 << 20
     at, pages, found = 1, 0, 0
     while at < 61:
-        page, at = world.machine.read_events(at, 1000)
+        page, at = harness.machine.read_events(at, 1000)
         assert len(page) <= 4
         pages, found = pages + 1, found + len(page)
     assert found == 60

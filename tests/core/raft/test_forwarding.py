@@ -48,7 +48,7 @@ class Wire:
 
 
 @pytest.mark.parametrize("injected", [False, True])
-def test_an_answer_to_another_life_of_this_host_answers_nothing(injected: bool) -> None:
+def test_an_answer_to_another_incarnation_is_ignored(injected: bool) -> None:
     """Injected bug: every incarnation numbers its requests from the same value.
 
     A read would then be served from an earlier read point, and an applied command would be reported

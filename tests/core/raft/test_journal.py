@@ -52,7 +52,7 @@ class Steps:
                 callback()
 
 
-class Desk:
+class JournalHarness:
     """A journal with its disk, crashed and reopened at will."""
 
     def __init__(self, seed: int = 1, image: DiskImage | None = None, cache: int = 200) -> None:
@@ -68,8 +68,8 @@ class Desk:
         self.steps.run()
         return told[0]
 
-    def crash(self, policy: CrashPolicy) -> Desk:
-        return Desk(self.rng.randrange(1 << 30), self.engine.crash(policy, self.rng))
+    def crash(self, policy: CrashPolicy) -> JournalHarness:
+        return JournalHarness(self.rng.randrange(1 << 30), self.engine.crash(policy, self.rng))
 
 
 def command(n: int) -> bytes:
@@ -82,98 +82,98 @@ def fill(journal: Journal, last: int, term: int = 1) -> None:
 
 
 def test_an_empty_journal_is_pysyncobjs_empty_log():
-    journal = Desk().journal
+    journal = JournalHarness().journal
     assert (len(journal), journal[-1][1:], journal.last_term) == (1, (BASE_INDEX, 0), 0)
 
 
 def test_nothing_is_durable_before_the_flush_is():
-    desk = Desk()
-    fill(desk.journal, 10)
-    desk.journal.flush(lambda _: None)
-    assert desk.journal.durable_last == BASE_INDEX
-    desk.steps.run()
-    assert desk.journal.durable_last == 10
+    harness = JournalHarness()
+    fill(harness.journal, 10)
+    harness.journal.flush(lambda _: None)
+    assert harness.journal.durable_last == BASE_INDEX
+    harness.steps.run()
+    assert harness.journal.durable_last == 10
 
 
 def test_entries_come_from_memory_and_from_disk_alike():
-    desk = Desk(cache=50)
-    fill(desk.journal, 300)
-    desk.flush()
-    fill(desk.journal, 320)
-    assert [e[1] for e in desk.journal.entries(2, 320)] == list(range(2, 321))
-    assert desk.journal.entries(2, 320)[250] == (command(252), 252, 1)
-    assert [e[1] for e in desk.journal.entries(5, 320, bytes_max=1)] == [5]
+    harness = JournalHarness(cache=50)
+    fill(harness.journal, 300)
+    harness.flush()
+    fill(harness.journal, 320)
+    assert [e[1] for e in harness.journal.entries(2, 320)] == list(range(2, 321))
+    assert harness.journal.entries(2, 320)[250] == (command(252), 252, 1)
+    assert [e[1] for e in harness.journal.entries(5, 320, bytes_max=1)] == [5]
 
 
 def test_a_truncation_during_a_flush_is_not_undone_by_it():
-    desk = Desk()
-    fill(desk.journal, 10)
-    desk.journal.flush(lambda _: None)
-    desk.journal.truncate_from(6)
-    desk.steps.run()
-    assert (desk.journal.last_index, desk.journal.durable_last) == (5, 5)
-    fill(desk.journal, 7, term=2)
-    desk.flush()
-    again = desk.crash(CrashPolicy.LOST).journal
+    harness = JournalHarness()
+    fill(harness.journal, 10)
+    harness.journal.flush(lambda _: None)
+    harness.journal.truncate_from(6)
+    harness.steps.run()
+    assert (harness.journal.last_index, harness.journal.durable_last) == (5, 5)
+    fill(harness.journal, 7, term=2)
+    harness.flush()
+    again = harness.crash(CrashPolicy.LOST).journal
     assert [(e[1], e[2]) for e in again.entries(4, 7)] == [(4, 1), (5, 1), (6, 2), (7, 2)]
 
 
 def test_a_committed_entry_is_never_truncated():
-    desk = Desk()
-    fill(desk.journal, 10)
-    desk.journal.setRaftCommitIndex(8)
+    harness = JournalHarness()
+    fill(harness.journal, 10)
+    harness.journal.setRaftCommitIndex(8)
     with pytest.raises(InvariantBroken, match="committed"):
-        desk.journal.truncate_from(8)
+        harness.journal.truncate_from(8)
 
 
 def test_the_stored_commit_index_never_runs_ahead_of_the_stored_entries():
-    desk = Desk()
-    fill(desk.journal, 10)
-    desk.journal.setRaftCommitIndex(10)
-    desk.flush()
-    assert desk.crash(CrashPolicy.LOST).journal.getRaftCommitIndex() == BASE_INDEX
+    harness = JournalHarness()
+    fill(harness.journal, 10)
+    harness.journal.setRaftCommitIndex(10)
+    harness.flush()
+    assert harness.crash(CrashPolicy.LOST).journal.getRaftCommitIndex() == BASE_INDEX
 
 
 def test_a_gap_below_the_commit_index_is_refused_and_above_it_is_cut():
     for gap, commit in ((5, 3), (5, 7)):
-        desk = Desk()
-        fill(desk.journal, 10)
-        desk.flush()
-        desk.journal.setRaftCommitIndex(commit)
-        fill(desk.journal, 11)  # the commit index is stored with the entries
-        desk.flush()
-        image = desk.engine.crash(CrashPolicy.LOST, desk.rng)
+        harness = JournalHarness()
+        fill(harness.journal, 10)
+        harness.flush()
+        harness.journal.setRaftCommitIndex(commit)
+        fill(harness.journal, 11)  # the commit index is stored with the entries
+        harness.flush()
+        image = harness.engine.crash(CrashPolicy.LOST, harness.rng)
         del image.tables["log"][gap.to_bytes(8, "big")]
         if gap <= commit:
             with pytest.raises(CorruptStorage, match="breaks at entry 5"):
-                Desk(image=image)
+                JournalHarness(image=image)
         else:
-            assert Desk(image=image).journal.last_index == gap - 1
+            assert JournalHarness(image=image).journal.last_index == gap - 1
 
 
 def test_term_and_vote_survive_a_crash_once_flushed():
-    desk = Desk()
-    desk.journal.setCurrentTerm(3, "b")
-    desk.flush()
-    desk.journal.setCurrentTerm(4, "c")
-    again = desk.crash(CrashPolicy.LOST).journal
+    harness = JournalHarness()
+    harness.journal.setCurrentTerm(3, "b")
+    harness.flush()
+    harness.journal.setCurrentTerm(4, "c")
+    again = harness.crash(CrashPolicy.LOST).journal
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (3, "b")
 
 
 def test_configurations_come_and_go_with_their_entries():
-    desk = Desk()
+    harness = JournalHarness()
     one = Configuration.of([Member("a", "a:1")])
     two = Configuration.of([Member("a", "a:1"), Member("b", "b:1", "learner")])
-    desk.journal.bootstrap(one)
-    fill(desk.journal, 4)
-    desk.journal.add(pack_configuration(two), 5, 1)
-    assert desk.journal.configuration_at(5) == (5, two)
-    desk.flush()
-    desk.journal.setRaftCommitIndex(4)
-    desk.journal.compact_to(3)
-    desk.journal.truncate_from(5)
-    desk.flush()
-    again = desk.crash(CrashPolicy.LOST).journal
+    harness.journal.bootstrap(one)
+    fill(harness.journal, 4)
+    harness.journal.add(pack_configuration(two), 5, 1)
+    assert harness.journal.configuration_at(5) == (5, two)
+    harness.flush()
+    harness.journal.setRaftCommitIndex(4)
+    harness.journal.compact_to(3)
+    harness.journal.truncate_from(5)
+    harness.flush()
+    again = harness.crash(CrashPolicy.LOST).journal
     assert again.configuration_at(again.last_index) == (BASE_INDEX, one)
 
 
@@ -181,7 +181,7 @@ def test_the_groups_id_counts_once_it_is_committed():
     """Two leaders may each assign an ID to a group that has none. A host that kept the uncommitted
     ID must still accept the other leader.
     """
-    journal = Desk().journal
+    journal = JournalHarness().journal
     members = Configuration.of([Member("a", "a:1"), Member("b", "b:1")])
     journal.bootstrap(members)
     named = members.identified("north", {"a": "1", "b": "2"})
@@ -193,31 +193,31 @@ def test_the_groups_id_counts_once_it_is_committed():
 
 @pytest.mark.parametrize("flushed", [False, True])
 def test_a_snapshot_replaces_the_log_in_one_transaction(flushed: bool):
-    desk = Desk()
-    fill(desk.journal, 10)
-    desk.flush()
+    harness = JournalHarness()
+    fill(harness.journal, 10)
+    harness.flush()
     config = Configuration.of([Member("a", "a:1")])
-    desk.journal.reset_to(50, 3, config, "g2")
-    assert desk.journal.durable_last == 0, "nothing may be acknowledged yet"
+    harness.journal.reset_to(50, 3, config, "g2")
+    assert harness.journal.durable_last == 0, "nothing may be acknowledged yet"
     if not flushed:
-        before = desk.crash(CrashPolicy.LOST).journal
+        before = harness.crash(CrashPolicy.LOST).journal
         assert (before.base_index, before.last_index, before.generation) == (BASE_INDEX, 10, "")
         return
-    desk.flush()
-    after = desk.crash(CrashPolicy.LOST).journal
+    harness.flush()
+    after = harness.crash(CrashPolicy.LOST).journal
     assert (after.base_index, after.last_index, after.last_term) == (50, 50, 3)
     assert (after.generation, after.configuration_at(50)) == ("g2", (50, config))
 
 
 def test_a_full_disk_keeps_everything_staged():
-    desk = Desk()
-    fill(desk.journal, 5)
-    desk.disk.full = True
-    assert isinstance(desk.flush(), StorageFull)
-    assert desk.journal.durable_last == BASE_INDEX and desk.journal.dirty
-    desk.disk.full = False
-    assert desk.flush() is None
-    assert desk.journal.durable_last == 5
+    harness = JournalHarness()
+    fill(harness.journal, 5)
+    harness.disk.full = True
+    assert isinstance(harness.flush(), StorageFull)
+    assert harness.journal.durable_last == BASE_INDEX and harness.journal.dirty
+    harness.disk.full = False
+    assert harness.flush() is None
+    assert harness.journal.durable_last == 5
 
 
 STEP = st.tuples(
@@ -234,17 +234,17 @@ STEP = st.tuples(
     st.sampled_from([CrashPolicy.LOST, CrashPolicy.KEPT]),
     st.integers(0, 99),
 )
-def test_what_is_durable_survives_and_what_survives_was_written(
+def test_a_crash_keeps_durable_entries_and_invents_none(
     steps: list[tuple[str, int]], policy: CrashPolicy, seed: int
 ):
     """After a crash the journal is a plain model's durable state, or what was in flight besides."""
-    desk = Desk(seed)
+    harness = JournalHarness(seed)
     model: dict[int, tuple[bytes, int]] = {}
     states: list[dict[int, tuple[bytes, int]]] = [{}]
     base, commit, term, number = BASE_INDEX, BASE_INDEX, 1, 0
     in_flight = False
     for kind, argument in steps:
-        journal = desk.journal
+        journal = harness.journal
         if kind == "add":
             number += 1
             index = journal.last_index + 1
@@ -268,22 +268,22 @@ def test_what_is_durable_survives_and_what_survives_was_written(
             journal.flush(lambda _: None)
             in_flight = True
         if kind == "flush":
-            desk.steps.run()
+            harness.steps.run()
             states, in_flight = states[-1:], False
         elif kind == "crash":
-            desk = desk.crash(policy)
-            found = {e[1]: (e[0], e[2]) for e in _all(desk.journal)}
+            harness = harness.crash(policy)
+            found = {e[1]: (e[0], e[2]) for e in _all(harness.journal)}
             allowed = states if in_flight else states[-1:]
             assert any(
-                found == {i: e for i, e in s.items() if i > desk.journal.base_index}
+                found == {i: e for i, e in s.items() if i > harness.journal.base_index}
                 for s in allowed
             )
             model = dict(found)
-            base = desk.journal.base_index
-            commit = max(base, desk.journal.getRaftCommitIndex())
-            term = max(term, desk.journal.last_term)
+            base = harness.journal.base_index
+            commit = max(base, harness.journal.getRaftCommitIndex())
+            term = max(term, harness.journal.last_term)
             states, in_flight = [dict(model)], False
-        assert {e[1]: (e[0], e[2]) for e in _all(desk.journal)} == {
+        assert {e[1]: (e[0], e[2]) for e in _all(harness.journal)} == {
             i: e for i, e in model.items() if i > base
         }
 

@@ -3,7 +3,7 @@
 from quorate.chaos.virtual.cluster import VirtualCluster
 
 
-async def test_it_serves_long_before_an_election_is_due():
+async def test_a_single_voter_serves_before_an_election_is_due():
     async with VirtualCluster.local(1, election_min_s=20, election_max_s=40) as cluster:
         await cluster.hosts["a"].kv.put("k", 1)
         await cluster.kill("a")

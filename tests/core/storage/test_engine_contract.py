@@ -44,7 +44,7 @@ def test_there_is_no_writer_while_a_commit_is_in_flight_and_one_when_done_runs(
     assert seen == [True]
 
 
-def test_who_waits_for_the_writer_is_called_once(bench: Bench) -> None:
+def test_a_callback_waiting_for_the_writer_is_called_once(bench: Bench) -> None:
     engine = bench.engine
     calls: list[str] = []
     engine.when_writable(lambda: calls.append("at once"))

@@ -25,7 +25,7 @@ from tests.core.storage.storage_tools import lmdb_bench
 ROOT = Path(__file__).resolve().parents[3]
 
 
-def told(scenario: Callable[[Path], None], folder: Path) -> list[str]:
+def child_output(scenario: Callable[[Path], None], folder: Path) -> list[str]:
     """What a child of ours printed."""
     child = subprocess.run(
         [sys.executable, "-m", limited.__name__, scenario.__name__, str(folder)],
@@ -47,7 +47,7 @@ def filled(folder: Path) -> Path:
 
 def test_a_process_without_addresses_finds_no_damage(tmp_path: Path) -> None:
     folder = filled(tmp_path / "db")
-    [line] = told(limited.opened_without_addresses, folder)
+    [line] = child_output(limited.opened_without_addresses, folder)
     assert line.startswith("StorageFailed")
     assert "ulimit -v" in line
     assert "damaged" not in line
@@ -57,14 +57,14 @@ def test_a_process_without_addresses_finds_no_damage(tmp_path: Path) -> None:
 
 
 def test_a_map_that_cannot_grow_for_lack_of_addresses_stays_and_is_read(tmp_path: Path) -> None:
-    full, all_there = told(limited.grown_without_addresses, tmp_path / "db")
+    full, all_there = child_output(limited.grown_without_addresses, tmp_path / "db")
     assert full.startswith("StorageFull")
     assert "ulimit -v" in full
     assert all_there == "True"
 
 
 def test_a_limit_of_the_files_size_is_a_full_disk_that_ends(tmp_path: Path) -> None:
-    before, full, again, after, all_there = told(limited.file_limit, tmp_path / "db")
+    before, full, again, after, all_there = child_output(limited.file_limit, tmp_path / "db")
     assert (before, after, all_there) == ("ok", "ok", "True")
     assert full.startswith("StorageFull")
     assert again.startswith("StorageFull")
@@ -86,7 +86,7 @@ def test_files_of_another_user_are_not_damaged(open_place: Path, closed: str) ->
     for path in folder.iterdir():
         path.chmod(0o666)
     (folder / closed).chmod(0)
-    [line] = told(limited.of_another_user, folder)
+    [line] = child_output(limited.of_another_user, folder)
     assert line.startswith("StorageFailed")
     assert (
         f"no permission to access {folder / closed}, which belongs to user {os.geteuid()}" in line
@@ -111,7 +111,7 @@ class CutShort(NoFaults):
         (0, StorageFailed),
     ],
 )
-def test_a_write_cut_short_is_checked_by_what_the_next_one_is_told(
+def test_a_short_write_is_diagnosed_by_the_error_of_the_next_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, next_write: int, kind: type[Exception]
 ) -> None:
     """A quota or a small disk needs privileges, so the kernel's error is simulated."""

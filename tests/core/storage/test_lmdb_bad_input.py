@@ -80,7 +80,7 @@ def test_a_file_that_was_cut_off_is_refused_and_not_mapped(
     assert "damaged" in refusal(folder)
 
 
-def test_a_file_that_vanished_is_told_from_a_new_folder(tmp_path: Path) -> None:
+def test_a_vanished_file_is_distinguished_from_a_new_folder(tmp_path: Path) -> None:
     folder = filled(tmp_path / "db")
     (folder / DATA_FILE).unlink()
     assert "missing or empty although the folder was initialised" in refusal(folder)
@@ -158,7 +158,7 @@ def test_somebody_elses_database_is_refused(tmp_path: Path) -> None:
     assert "did not write" in refusal(tmp_path / "foreign")
 
 
-def test_a_second_engine_is_told_who_holds_the_folder(tmp_path: Path) -> None:
+def test_a_second_engine_learns_which_process_holds_the_folder(tmp_path: Path) -> None:
     bench = lmdb_bench(tmp_path / "db")
     with pytest.raises(WrongDataFolder, match="in use by this process"):
         lmdb_bench(tmp_path / "db")

@@ -27,7 +27,7 @@ while True:
 
 
 @pytest.mark.parametrize("rounds", [5])
-def test_what_was_acknowledged_survives_kills(tmp_path: Path, rounds: int) -> None:
+def test_acknowledged_commits_survive_kills(tmp_path: Path, rounds: int) -> None:
     root = Path(__file__).resolve().parents[3]
     acknowledged = 0
     for round_number in range(rounds):

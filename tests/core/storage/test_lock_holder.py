@@ -29,7 +29,7 @@ def has_open(lock: Path, number: str, name: str) -> None:
     (descriptors.parent / "comm").write_text(f"{name}\n")
 
 
-def test_a_holder_that_lives_is_to_be_stopped(lock: Path) -> None:
+def test_the_error_advises_stopping_a_live_holder(lock: Path) -> None:
     has_open(lock, NOBODY, "quorate")
     assert describe(lock, NOBODY) == f"in use by process {NOBODY}: stop that host first"
     assert describe(lock, str(os.getpid())) == "in use by this process: stop that host first"
@@ -43,7 +43,7 @@ def test_a_dead_holder_is_named_as_dead_and_so_is_who_keeps_its_lock(lock: Path)
     assert told.endswith("stop process 71 (worker) and 72 (worker) first")
 
 
-def test_what_cannot_be_seen_is_not_claimed(lock: Path) -> None:
+def test_the_error_claims_nothing_about_an_invisible_holder(lock: Path) -> None:
     told = describe(lock, NOBODY)
     assert "is not visible here" in told and "a process that it started as another user" in told
     assert "process unknown" in describe(lock, "")

@@ -161,7 +161,7 @@ def test_a_commit_is_one_write_that_waits_for_the_disk(tmp_path, monkeypatch):
         assert (flags, engine.statistics()["commits"]) == ([os.O_DSYNC] * 3, 1)
 
 
-def test_damage_is_told_and_nobody_reads_the_store_without_its_files(tmp_path):
+def test_damage_is_reported_and_the_store_is_unreadable_without_its_redo_files(tmp_path):
     bench = redo_bench(tmp_path / "db")
     assert [bench.write(a=b"1"), bench.write(b=b"2")] == [None] * 2
     image = files(tmp_path / "db")
@@ -228,7 +228,7 @@ def test_a_sync_that_failed_ends_all_writing(tmp_path, kind):
     assert len(contents(tmp_path)) >= count
 
 
-def test_a_store_that_cannot_follow_is_told_of_and_loses_nothing(tmp_path, monkeypatch):
+def test_a_store_that_cannot_follow_is_reported_and_loses_nothing(tmp_path, monkeypatch):
     def damaged(*_):
         raise lmdb.CorruptedError("a page is of the wrong type")
 

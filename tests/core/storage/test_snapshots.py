@@ -311,7 +311,7 @@ def test_a_damaged_snapshot_file_does_not_become_a_generation(tmp_path: Path) ->
     assert list((tmp_path / "state").iterdir()) == []
 
 
-def test_no_room_is_said_before_anything_is_written(
+def test_a_full_disk_is_reported_before_anything_is_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source, target = FileSite(tmp_path / "a"), FileSite(tmp_path / "b")

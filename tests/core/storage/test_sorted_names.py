@@ -10,7 +10,7 @@ from quorate.core import sorted_names
 from quorate.core.sorted_names import SortedNames
 
 
-def test_it_is_a_sorted_list(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sorted_names_behave_like_a_sorted_list(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_names, "CHUNK_NAMES_MAX", 4)
     rng = random.Random(3)
     letters = "abé\U0001f600/"

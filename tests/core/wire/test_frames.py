@@ -111,7 +111,7 @@ def test_any_cut_of_the_stream_gives_the_same_messages(
         ),
     ],
 )
-def test_what_does_not_fit_is_refused_in_any_cut(stream: bytes, why: str) -> None:
+def test_an_invalid_frame_is_refused_however_it_is_split(stream: bytes, why: str) -> None:
     good = frame(Kind.MESSAGE, b"good")
     with pytest.raises(ProtocolError, match=why):
         decoder().feed(good + stream)
@@ -138,7 +138,7 @@ def test_a_length_is_refused_before_anything_is_kept_for_it() -> None:
     assert held.statistics()["rest_bytes"] == 0
 
 
-def test_what_is_held_for_pieces_is_counted_and_given_back() -> None:
+def test_memory_for_chunks_is_counted_and_released() -> None:
     held = decoder()
     held.feed(chunk_frame(9, b"ab", last=False) + chunk_frame(8, b"c", last=False))
     assert held.statistics()["reassembly_bytes"] == 3

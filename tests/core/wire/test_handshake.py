@@ -178,7 +178,7 @@ def test_a_hello_with_a_wrong_field_is_refused(name: str, value: object) -> None
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xff", b"\x00", b"\x80", b"\xa0", b"\xa1at\x01"])
-def test_what_is_no_handshake_message_is_refused(payload: bytes) -> None:
+def test_a_malformed_handshake_message_is_refused(payload: bytes) -> None:
     for side in (dialler(), acceptor()):
         assert refusal(side.on_payload(payload)).code is Code.MALFORMED
 
@@ -194,7 +194,7 @@ def test_the_table_is_all_there_is() -> None:
                 assert refusal(side.on_payload(codec.dumps({"t": kind}))).code is Code.MALFORMED
 
 
-def test_both_learn_what_the_other_tells_about_itself() -> None:
+def test_both_sides_learn_the_metadata_of_the_other() -> None:
     left = dialler(replace(A, about=lambda: {"folder": "f1", "count": 3}))
     right = acceptor(replace(B, about=lambda: {"folder": "f2"}))
     _transcript, ends = talk(left, right)
@@ -206,7 +206,7 @@ def test_both_learn_what_the_other_tells_about_itself() -> None:
 
 @pytest.mark.parametrize("at", ["hello", "challenge"])
 @pytest.mark.parametrize("forged", [{"folder": "f9"}, ...], ids=["changed", "taken out"])
-def test_what_was_told_cannot_be_changed_on_the_way(at: str, forged: object) -> None:
+def test_metadata_cannot_be_changed_in_transit(at: str, forged: object) -> None:
     left, right = dialler(replace(A, about=lambda: {"folder": "f1"})), acceptor()
     hello = left.start().payload
     (challenge,) = right.on_payload(changed(hello, about=forged) if at == "hello" else hello)
@@ -217,7 +217,7 @@ def test_what_was_told_cannot_be_changed_on_the_way(at: str, forged: object) -> 
     assert refusal(right.on_payload(proof.payload)).code is Code.AUTHENTICATION
 
 
-def test_a_host_of_the_first_release_tells_nothing_and_proves_what_it_always_did() -> None:
+def test_a_host_of_the_first_release_sends_no_metadata_and_keeps_its_proof() -> None:
     """Its hello and challenge have no `about`, and its proofs are made over nine values."""
 
     def first_release(kind: str, role: str) -> bytes:

@@ -63,7 +63,7 @@ async def test_a_process_killed_without_a_word_is_replaced_by_its_restart() -> N
             await proxy.close()
 
 
-def test_two_processes_with_one_id_are_found_and_both_are_told() -> None:
+def test_two_processes_with_one_id_are_detected_and_both_are_notified() -> None:
     async def scenario() -> None:
         a, b = make("a"), make("b")
         async with cluster(a, b):
@@ -109,7 +109,7 @@ async def test_a_link_can_be_led_through_a_proxy_and_back() -> None:
             await proxy.close()
 
 
-async def test_what_was_heard_of_a_peer_is_counted_over_all_its_connections() -> None:
+async def test_traffic_from_a_peer_is_counted_over_all_its_connections() -> None:
     a, b = make("a"), make("b")
 
     def heard() -> dict[str, int]:
@@ -186,7 +186,7 @@ async def test_a_peer_that_is_dropped_is_cut_off_and_may_not_come_back() -> None
         await connected(a, b)
 
 
-async def test_a_name_that_resolves_to_nothing_is_said_and_tried_again() -> None:
+async def test_an_unresolvable_name_is_reported_and_retried() -> None:
     a, b = make("a"), make("b")
     async with cluster(a, b):
         a.add_peer("ghost", "no-such-host.invalid:7000")

@@ -36,7 +36,7 @@ async def test_three_hosts_meet_and_messages_arrive_in_order() -> None:
         assert not a.send("a", {})
 
 
-async def test_a_peer_is_known_by_what_it_tells_before_it_is_up_or_heard() -> None:
+async def test_peer_metadata_is_known_before_the_peer_is_up_or_heard() -> None:
     told = {"folder": "f1"}
     order: list[object] = []
     a = make("a", about=lambda: told)
@@ -58,7 +58,7 @@ async def test_a_peer_is_known_by_what_it_tells_before_it_is_up_or_heard() -> No
         await until(lambda: b.about("a") == {"folder": "f2"}, "what it tells now")
 
 
-async def test_a_peer_is_dialled_where_it_says_and_is_never_up_at_the_address_before() -> None:
+async def test_a_peer_is_dialled_at_its_announced_address_and_never_up_at_the_old_one() -> None:
     b = make("b")
     a = make("a", on_peer_about=lambda peer, about: a.add_peer(peer, str(about["address"])))
     await b.start()
@@ -79,7 +79,7 @@ async def test_a_peer_is_dialled_where_it_says_and_is_never_up_at_the_address_be
         await proxy.close()
 
 
-async def test_a_bug_in_what_is_told_stops_the_host_and_not_the_link() -> None:
+async def test_a_bug_in_the_metadata_callback_stops_the_host_and_not_the_link() -> None:
     a = make("a", about=lambda: {"address": "x" * 256})
     b = make("b", on_peer_about=lambda peer, about: about["missing"])
     async with cluster(a, b):
@@ -209,7 +209,7 @@ def test_a_wrong_setting_is_refused_when_it_is_given(wrong: dict[str, Any]) -> N
         make("a", **wrong)
 
 
-async def test_a_port_that_is_taken_is_said() -> None:
+async def test_a_port_in_use_is_reported() -> None:
     a = make("a")
     async with cluster(a):
         second = make("b", listen=a.address)

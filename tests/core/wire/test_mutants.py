@@ -146,15 +146,15 @@ def never_down(patch: pytest.MonkeyPatch) -> None:
 
 
 def in_a_folder(scenario: Callable[[Path], object]) -> Callable[[], object]:
-    def told() -> object:
+    def run_in_folder() -> object:
         with TemporaryDirectory() as folder:
             return scenario(Path(folder))
 
-    return told
+    return run_in_folder
 
 
 SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
-    (no_twins, test_links.test_two_processes_with_one_id_are_found_and_both_are_told),
+    (no_twins, test_links.test_two_processes_with_one_id_are_detected_and_both_are_notified),
     (
         forget_acks,
         test_links.test_a_one_way_cut_shows_on_both_sides_and_the_good_way_does_not_flap,

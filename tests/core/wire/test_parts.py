@@ -27,7 +27,7 @@ def test_an_address_is_host_and_port(text: str, parts: tuple[str, int]) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "7401", ":7401", "h:", "h:x", "h:70000", "::1:7401", "h:-1"])
-def test_what_is_no_address_says_how_to_write_one(text: str) -> None:
+def test_an_invalid_address_error_shows_the_format(text: str) -> None:
     with pytest.raises(ConfigError, match="as "):
         address.parse(text)
 
@@ -79,7 +79,7 @@ def _decide(boot: bytes, sequence: int, heard_s_ago: float, twin: bytes = b"") -
     return None if refusal is None else refusal.code
 
 
-def test_who_may_replace_a_connection() -> None:
+def test_a_connection_is_replaced_only_by_an_eligible_newcomer() -> None:
     assert _decide(b"old", 6, 0.0) is None  # the same process dialled again
     assert _decide(b"old", 4, 0.0) == Code.STALE  # an older connection of it came late
     assert _decide(b"old", 5, 9.0) == Code.STALE

@@ -71,7 +71,7 @@ def test_new_connections_in_both_directions_use_the_renewed_files(tmp_path: Path
     run(scenario())
 
 
-def test_files_that_do_not_fit_are_not_taken_and_said_when_they_stay_so(
+def test_mismatched_files_are_not_loaded_and_are_reported_if_they_persist(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     used = files_in(tmp_path / "used", "a")
@@ -142,7 +142,7 @@ def test_the_log_warns_two_weeks_before_the_end_and_once_a_day(
     assert "ended on" in caplog.messages[-1]
 
 
-def test_a_short_life_is_no_news_once_somebody_renews_it(
+def test_a_short_lived_certificate_causes_no_warning_once_renewed(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     used, clock = files_in(tmp_path / "used", "a"), HandClock()
@@ -166,7 +166,7 @@ def test_a_short_life_is_no_news_once_somebody_renews_it(
     assert len(caplog.messages) == 1
 
 
-def test_what_we_read_of_certificates_is_what_is_in_them(tmp_path: Path) -> None:
+def test_certificate_fields_are_parsed_correctly(tmp_path: Path) -> None:
     for days in (1, 20_000):  # from 2050 on the years have four digits
         for name, files in dev_certificates(tmp_path / str(days), ["a", "b.c"], days=days).items():
             pem = Path(files.cert).read_bytes()

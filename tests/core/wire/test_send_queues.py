@@ -62,7 +62,7 @@ def test_a_message_over_the_limit_is_the_callers_mistake() -> None:
         Lanes(LIMITS).put(bytes(1001), Lane.BULK)
 
 
-def test_what_is_dropped_with_the_link_is_counted() -> None:
+def test_messages_dropped_with_the_link_are_counted() -> None:
     lanes = Lanes(LIMITS)
     for lane in Lane:
         lanes.put(b"x", lane)

@@ -48,11 +48,11 @@ async def refused(left: TestMesh, right: TestMesh, expected: str) -> None:
     """Neither side reaches the other, no hook is called, and the reason is reported."""
     async with cluster(left, right, meet=False):
 
-        def told() -> bool:
+        def is_reported() -> bool:
             row = left.reachability()[right.host_id]
             return expected.lower() in str(row["problem"]).lower()
 
-        await until(told, f"{expected!r} in {left.reachability()}")
+        await until(is_reported, f"{expected!r} in {left.reachability()}")
         assert not left.is_up(right.host_id)
         assert not right.is_up(left.host_id)
         for mesh in (left, right):
@@ -162,7 +162,7 @@ async def test_silent_clients_are_cut_off_during_the_tls_handshake(
         await until(lambda: not listener._tasks, "no handshake is left open")
 
 
-def test_tls_files_that_do_not_fit_are_said(certificates: dict[str, MutualTls]) -> None:
+def test_mismatched_tls_files_are_reported(certificates: dict[str, MutualTls]) -> None:
     good = certificates["a"]
     for bad in (
         MutualTls(good.cert, certificates["b"].key, good.ca),

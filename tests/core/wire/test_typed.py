@@ -83,7 +83,7 @@ def test_a_dataclass_comes_back(order):
         (None, Order | None),
     ],
 )
-def test_what_a_type_says_comes_back(value, wanted):
+def test_a_typed_value_round_trips(value, wanted):
     assert typed.read(sent(value), wanted, "it") == value
     assert typed.reader(wanted)(sent(value)) == value
 
@@ -93,7 +93,7 @@ def test_without_a_type_it_is_what_it_was_made_of():
     assert sent([Colour.RED, Card(name="x")]) == ["red", {"name": "x", "number": 0}]
 
 
-def test_a_wrong_one_says_where():
+def test_a_type_mismatch_names_its_path():
     with pytest.raises(WrongType, match=r"key 'x' is not a valid Order: .*\$\.id"):
         typed.read({"id": "seven"}, Order, "key 'x'")
     with pytest.raises(WrongType, match=r"(?s)not a valid Card: .*number"):
@@ -118,7 +118,7 @@ def test_unknown_types_pass_plain_values_only(wanted):
         reader.check([Order(1)])
 
 
-def test_what_is_made_of_nothing_plain_is_refused():
+def test_a_type_without_a_plain_form_is_refused():
     around = []
     around.append({"a": around})
     for value in (Odd(), [{1: Odd()}], around, Order(1, more=Odd())):

@@ -59,7 +59,7 @@ class Name(StrEnum):
 
 @given(VALUES)
 @settings(max_examples=600, deadline=None, derandomize=True)
-def test_what_is_taken_comes_back_the_same(value: object) -> None:
+def test_an_accepted_value_round_trips(value: object) -> None:
     try:
         data = codec.encode_value(value)
     except UsageError as refused:
@@ -119,7 +119,7 @@ def test_the_levels_of_what_is_written_as_a_tag_count(leaf: Any, levels: int) ->
     ],
     ids=lambda value: repr(value)[:40],
 )
-def test_what_would_not_come_back_is_refused_with_its_place(value: object, why: str) -> None:
+def test_a_value_that_cannot_round_trip_is_refused_with_its_path(value: object, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         codec.encode_value(value)
 
@@ -143,7 +143,7 @@ def test_what_would_not_come_back_is_refused_with_its_place(value: object, why: 
     ],
     ids=repr,
 )
-def test_what_changes_comes_back_as_what_it_is_underneath(value: Any, plain: Any) -> None:
+def test_a_converted_value_comes_back_as_its_base_type(value: Any, plain: Any) -> None:
     assert told(codec.decode_value(codec.encode_value(value))) == told(plain)
 
 
@@ -164,14 +164,14 @@ def test_the_same_moment_comes_back_with_its_offset_in_place_of_the_zone() -> No
     ],
     ids=lambda value: repr(value)[:40],
 )
-def test_what_the_released_version_wrote_and_could_not_read_is_read(value: object) -> None:
+def test_values_that_the_first_release_wrote_but_could_not_read_are_read(value: object) -> None:
     data = cbor2.dumps(value)  # as it did, after a look that let it through
     with pytest.raises(codec.Malformed):
         codec.loads(data)
     assert told(codec.decode_value(data)) == told(value)
 
 
-def test_one_that_cannot_be_read_stands_among_others_and_says_what_it_is() -> None:
+def test_an_unreadable_value_is_described_and_hides_no_others() -> None:
     bad = codec.show_value(b"\xff", "key 'a'")
     with pytest.raises(Unreadable, match="key 'a' cannot be read"):
         codec.read_value(b"\xff", "key 'a'")

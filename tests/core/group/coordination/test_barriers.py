@@ -44,14 +44,14 @@ async def test_more_than_enough_wait_for_the_next_round(a, b, c):
 
 
 @scenario
-async def test_who_names_other_parties_holds_nobody_up(a):
+async def test_a_caller_with_another_party_count_blocks_nobody(a):
     waits = (a.barrier("two", parties).wait() for parties in (2, 3, 2, 2, 2))
     first, odd, *others = await asyncio.gather(*waits, return_exceptions=True)
     assert (type(odd), [first, *others]) == (quorate.UsageError, [0, 1, 0, 1])
 
 
 @scenario
-async def test_who_gave_up_or_died_does_not_count(cluster, a, b, c):
+async def test_a_cancelled_or_dead_party_does_not_count(cluster, a, b, c):
     dying = await arrive(c.barrier("two", 2, ttl=1))
     await cluster.kill(c)
     with pytest.raises(quorate.Stopped) as raised:
@@ -66,7 +66,7 @@ async def test_who_gave_up_or_died_does_not_count(cluster, a, b, c):
 
 
 @scenario
-async def test_who_was_cut_off_finds_its_round_or_lines_up_again(cluster, a, b, c):
+async def test_a_partitioned_party_finds_its_round_or_queues_again(cluster, a, b, c):
     counted, dropped = await arrive(c.barrier("x", 2)), await arrive(c.barrier("y", 2, ttl=1))
     cut_off(cluster, c)
     assert await a.barrier("x", 2).wait() == 1

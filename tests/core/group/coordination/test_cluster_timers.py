@@ -50,7 +50,7 @@ class Host:
         self.now = until
 
 
-def test_nothing_wakes_until_the_first_time_and_then_calls_are_made_in_batches():
+def test_timers_sleep_until_the_first_is_due_and_fire_in_batches():
     host, called = Host(), []
     for number in range(1000):
         host.timers.call_at(3_600_000, lambda number=number: called.append(number))

@@ -101,7 +101,7 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
     on_hosts(1, story)
 
 
-def test_a_slow_reader_reads_again_and_a_slow_watcher_is_told(small, monkeypatch):
+def test_a_slow_reader_reads_again_and_a_slow_watcher_is_notified(small, monkeypatch):
     async def story(_, host):
         watch, load = host.kv.watch("k"), large_values.LargeValueTransfer.load
         await host.kv.put("k", big(1))
@@ -120,7 +120,7 @@ def test_a_slow_reader_reads_again_and_a_slow_watcher_is_told(small, monkeypatch
     on_hosts(1, story)
 
 
-def test_a_cluster_with_an_older_member_says_so(small, monkeypatch):
+def test_large_values_are_refused_with_an_older_member(small, monkeypatch):
     upgrade = add_old_member(monkeypatch, lacks=LARGE_VERSION)
 
     async def story(_, host):

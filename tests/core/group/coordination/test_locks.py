@@ -79,7 +79,9 @@ async def test_a_semaphore_fills_its_slots_and_a_release_wakes_few(a, b, c):
 
 
 @scenario
-async def test_who_is_cut_off_learns_it_before_its_slot_is_given_away(cluster, a, b, c):
+async def test_a_partitioned_holder_learns_of_its_loss_before_its_slot_is_reassigned(
+    cluster, a, b, c
+):
     await a.semaphore("gpu", 2).acquire()
     slot = c.semaphore("gpu", 2, ttl=2)
     await slot.acquire()
@@ -106,7 +108,7 @@ async def test_a_lock_is_released_by_any_task_and_taken_again(a):
 
 
 @scenario
-async def test_refusals_say_who_has_it(a, b):
+async def test_a_refusal_names_the_holder(a, b):
     async with a.lock("door", holder="night job") as lock, a.election("boss").campaign() as lead:
         with pytest.raises(quorate.Held, match="another: 'night job'") as held:
             await b.lock("door", wait=False).acquire()

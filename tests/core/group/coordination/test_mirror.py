@@ -56,7 +56,7 @@ async def test_a_copy_follows_and_is_read_without_a_majority(cluster, a, b):
 
 
 @on_three
-async def test_no_key_goes_back_and_lost_history_is_read_anew(cluster, a, b):
+async def test_no_key_goes_back_and_lost_history_causes_a_reload(cluster, a, b):
     await a.kv.put("1", 0)
     await a.kv.put("2", 0)
     seen = []

@@ -10,12 +10,12 @@ from tests.scenarios import FAST, run_scenario
 def scenario(test):
     """Wrap an `async def` test, which may take any of the arguments `cluster`, `a`, `b` and `c`."""
 
-    async def told():
+    async def main():
         async with VirtualCluster.local(3, **FAST) as cluster:
             known = {"cluster": cluster, **cluster.hosts}
             await test(*(known[name] for name in inspect.signature(test).parameters))
 
-    return lambda: run_scenario(told())
+    return lambda: run_scenario(main())
 
 
 def now():

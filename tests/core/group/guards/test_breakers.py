@@ -84,7 +84,7 @@ async def test_a_host_that_is_cut_off_goes_by_what_it_sees(cluster, a, c):
 
 
 @scenario
-async def test_what_is_no_failure_writes_nothing(a):
+async def test_a_call_that_does_not_fail_writes_nothing(a):
     breaker = a.breaker("api", failures=1, on=(OSError, quorate.Unavailable))
     await call(breaker)
     await pause(0.5)
@@ -96,7 +96,7 @@ async def test_what_is_no_failure_writes_nothing(a):
 
 
 @scenario
-async def test_a_call_from_before_the_rest_says_nothing(a):
+async def test_a_call_from_before_the_breaker_opened_is_ignored(a):
     breaker = a.breaker("api", failures=1, rest=1)
     slow = asyncio.ensure_future(call(breaker, DOWN, 3))
     await call(breaker, DOWN, 0.1)

@@ -65,7 +65,7 @@ async def test_takes_cost_no_write_each_and_leave_only_the_options(a):
 
 
 @scenario
-async def test_what_is_not_used_goes_back_and_more_is_charged(a, b):
+async def test_unused_quota_is_returned_and_excess_is_charged(a, b):
     async with a.limit("api", 100, per=10).take(90) as budget:
         await pause(1)
         assert not await is_free(b.limit("api"), 11)
@@ -86,7 +86,7 @@ async def test_small_takers_starve_no_large_one(a, b, c):
 
 
 @scenario
-async def test_who_gives_up_or_dies_in_line_takes_nothing(cluster, a, b, c):
+async def test_a_cancelled_or_dead_waiter_takes_no_quota(cluster, a, b, c):
     await a.limit("api", 10).take(6)
     with pytest.raises(quorate.Timeout, match="5 was not free within 1 s"):
         await b.limit("api").take(5, timeout=1)

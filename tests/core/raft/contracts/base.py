@@ -68,9 +68,9 @@ class Call:
 class QueueTransport(Transport):
     """Messages wait in the world's queues until they are delivered."""
 
-    def __init__(self, world: BaseWorld, host_id: str) -> None:
+    def __init__(self, cluster: PySyncObjCluster, host_id: str) -> None:
         super().__init__(None, None, [])
-        self.world, self.host_id = world, host_id
+        self.cluster, self.host_id = cluster, host_id
         self.peers: dict[str, Node] = {}
         self.connected: set[str] = set()
 
@@ -96,21 +96,21 @@ class QueueTransport(Transport):
 
     def send(self, node: Node, message: Any) -> bool:
         link = (self.host_id, node.id)
-        if node.id not in self.connected or link in self.world.cut:
+        if node.id not in self.connected or link in self.cluster.cut:
             return False
-        if link not in self.world.lossy:
-            self.world.sent.append((*link, message))
-            self.world.queues[link].append(base_codec.dumps(message))
+        if link not in self.cluster.lossy:
+            self.cluster.sent.append((*link, message))
+            self.cluster.queues[link].append(base_codec.dumps(message))
         return True
 
 
 class BaseHost(SyncObj):
     """A replicated list."""
 
-    def __init__(self, world: BaseWorld, host_id: str, ids: str, **conf: Any) -> None:
+    def __init__(self, cluster: PySyncObjCluster, host_id: str, ids: str, **conf: Any) -> None:
         self.values: list[Any] = []
         self.host_id = host_id
-        self.transport = QueueTransport(world, host_id)
+        self.transport = QueueTransport(cluster, host_id)
         super().__init__(
             Node(host_id),
             [Node(other) for other in ids if other != host_id],
@@ -149,7 +149,7 @@ class BaseHost(SyncObj):
         self._SyncObj__raftElectionDeadline = clock.now + 1e6
 
 
-class BaseWorld:
+class PySyncObjCluster:
     """Hosts named by letters. `conf`: PySyncObj settings."""
 
     def __init__(

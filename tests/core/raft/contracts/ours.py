@@ -46,8 +46,10 @@ class Call:
 class OurHost(Hooks):
     """One host, on a disk that outlives it."""
 
-    def __init__(self, world: OurWorld, host_id: str, configuration: Configuration | None) -> None:
-        self.world, self.id = world, host_id
+    def __init__(
+        self, cluster: OurWorld, host_id: str, configuration: Configuration | None
+    ) -> None:
+        self.cluster, self.id = cluster, host_id
         self.configuration = configuration
         model = DiskModel(random.Random(1), latency_min_s=1e-4, latency_max_s=2e-4)
         self.disk = MachineDisk(model, folder_id="", mark="")
@@ -58,7 +60,7 @@ class OurHost(Hooks):
         self.life: Life | None = None
 
     def start(self) -> None:
-        life = self.life = Life(self.world.queue, clock_rate=1.0, clock_offset_s=1000.0)
+        life = self.life = Life(self.cluster.queue, clock_rate=1.0, clock_offset_s=1000.0)
         self.fatal = None
         folder = self.folder = VirtualFolder(self.disk, Path(self.id), life)
         self.journal, self.state = folder.journal, folder.state
@@ -74,7 +76,7 @@ class OurHost(Hooks):
             scheduler=life,
             rng=random.Random(f"{self.id} 1"),
             hooks=self,
-            config=self.world.config,
+            config=self.cluster.config,
         )
         self.engine = self.driver.engine
         self.driver.start()
@@ -105,7 +107,7 @@ class OurHost(Hooks):
     uncork = cork
 
     def send(self, peer: str, message: dict[str, Any], *, bulk: bool = False) -> bool:
-        return self.world.send(self.id, peer, message)
+        return self.cluster.send(self.id, peer, message)
 
     def on_applied(self, index: int, term: int, results: Results) -> None:
         for session, sequence, result in results:

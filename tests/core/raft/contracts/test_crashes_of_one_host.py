@@ -29,8 +29,8 @@ class Tale:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.world = OurWorld("a", trailing_entries=3, compact_slack_entries=2)
-        self.host = self.world.hosts["a"]
+        self.cluster = OurWorld("a", trailing_entries=3, compact_slack_entries=2)
+        self.host = self.cluster.hosts["a"]
         self.host.disk.model.latency_max_s = 0.004
         self.acked: dict[str, tuple[str, int]] = {}
         self.digests: dict[int, bytes] = {}
@@ -46,25 +46,25 @@ class Tale:
 
     def live(self) -> None:
         """Write, flush and compact for a while."""
-        rng, world = self.rng, self.world
+        rng, cluster = self.rng, self.cluster
         self.host.engine.election_deadline = 0.0
         self.host.driver.wake()
-        world.run(0.02)
+        cluster.run(0.02)
         for _ in range(rng.randint(1, 6)):
             for _ in range(rng.randint(0, 4)):
                 self._write()
             if rng.random() < 0.25:
-                world.compact("a")
-            world.tick("a", rng.random() * 0.01)
+                cluster.compact("a")
+            cluster.tick("a", rng.random() * 0.01)
             self._collect()
         for _ in range(rng.randint(0, 2)):
             self._write()
-        world.tick("a", rng.random() * 0.004)
+        cluster.tick("a", rng.random() * 0.004)
 
     def _write(self) -> None:
         self._number += 1
         value = f"v{self._number}" + "x" * self.rng.choice((0, 0, 50, 3_000))
-        call = self.world.write("a", value)
+        call = self.cluster.write("a", value)
         key = f"k/{call.session:04d}"
         self._open[key] = (value, call)
 
@@ -94,7 +94,7 @@ class Tale:
             host.start()
         host.engine.election_deadline = 0.0
         host.driver.wake()
-        self.world.run(0.03)
+        self.cluster.run(0.03)
 
     def check(self) -> None:
         """All that was acknowledged is there, where it was acknowledged, once."""

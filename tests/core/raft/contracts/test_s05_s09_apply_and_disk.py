@@ -23,7 +23,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.results import is_session_expired
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.state import Results
-from tests.core.raft.contracts.base import BaseHost, BaseWorld, Clock, virtual_time
+from tests.core.raft.contracts.base import BaseHost, Clock, PySyncObjCluster, virtual_time
 from tests.core.raft.contracts.ours import OurHost, OurWorld
 
 # --- S5: raising while applying -------------------------------------------------------------------
@@ -42,69 +42,69 @@ class Poisoned(BaseHost):
 
 def test_s5a_base_is_wedged_for_ever_by_one_poisonous_command() -> None:
     with virtual_time() as clock:
-        world = BaseWorld(clock, cls=Poisoned)
-        world.elect("a")
+        cluster = PySyncObjCluster(clock, cls=Poisoned)
+        cluster.elect("a")
         Poisoned.calls.clear()
-        world.hosts["a"].boom()  # type: ignore[attr-defined]
-        good = world.write("a", "good")
+        cluster.hosts["a"].boom()  # type: ignore[attr-defined]
+        good = cluster.write("a", "good")
         for _ in range(300):
             clock.now += 0.02
-            for host in world.hosts.values():
+            for host in cluster.hosts.values():
                 with suppress(ValueError):
                     host.doTick(0)
-            for link in list(world.queues):
-                world.deliver(*link)
+            for link in list(cluster.queues):
+                cluster.deliver(*link)
     assert not good.ended and Poisoned.calls["a"] > 100 and Poisoned.calls["b"] > 100
 
 
 def test_s5a_ours_answers_poison_and_goes_on() -> None:
-    world = OurWorld()
-    leader = world.elect("a")
+    cluster = OurWorld()
+    leader = cluster.elect("a")
     for poison in (b"", b"\xff\xff", codec.dumps([1, 9, 0, [[2, 10, "", 5, 6, 7]]])):
         leader.driver.submit(poison, lambda reason: None)
-    world.write("a", "good")
-    world.run(1.0)
-    assert all(world.values(host_id) == ["good"] for host_id in "abc")
+    cluster.write("a", "good")
+    cluster.run(1.0)
+    assert all(cluster.values(host_id) == ["good"] for host_id in "abc")
 
 
 def test_s5b_base_applies_twice_when_a_callback_raises() -> None:
     with virtual_time() as clock:
-        world = BaseWorld(clock)
-        world.elect("a")
+        cluster = PySyncObjCluster(clock)
+        cluster.elect("a")
         calls = count(1)
 
         def raising(_: object, __: object) -> None:
             if next(calls) == 1:
                 raise RuntimeError("Event loop is closed")
 
-        world.hosts["a"].put("once", callback=raising)
+        cluster.hosts["a"].put("once", callback=raising)
         for _ in range(30):
             clock.now += 0.02
-            for host in world.hosts.values():
+            for host in cluster.hosts.values():
                 with suppress(RuntimeError):
                     host.doTick(0)
-            for link in list(world.queues):
-                world.deliver(*link)
-        assert world.values("a") == ["once", "once"] and world.values("b") == ["once"]
+            for link in list(cluster.queues):
+                cluster.deliver(*link)
+        assert cluster.values("a") == ["once", "once"] and cluster.values("b") == ["once"]
 
 
 def test_s5b_ours_stops_the_host_and_applies_once() -> None:
-    world = OurWorld()
-    leader = world.elect("a")
+    cluster = OurWorld()
+    leader = cluster.elect("a")
 
     def raising(index: int) -> None:
         raise RuntimeError("Event loop is closed")
 
     leader.applied_hook = raising
-    world.write("a", "once")
-    world.run(1.0)
+    cluster.write("a", "once")
+    cluster.run(1.0)
     assert isinstance(leader.fatal, RuntimeError)
     leader.applied_hook = None
-    world.let_stand("b")
-    world.kill("a")
-    world.restart("a")
-    world.run(3.0)
-    assert all(world.values(host_id) == ["once"] for host_id in "abc")
+    cluster.let_stand("b")
+    cluster.kill("a")
+    cluster.restart("a")
+    cluster.run(3.0)
+    assert all(cluster.values(host_id) == ["once"] for host_id in "abc")
 
 
 # --- S6: a restart throws the journal away --------------------------------------------------------
@@ -118,24 +118,24 @@ def test_s6_base_deletes_acknowledged_entries_at_a_restart(tmp_path: Path) -> No
         }
 
     class Filed(BaseHost):
-        def __init__(self, world: BaseWorld, host_id: str, ids: str, **conf: Any) -> None:
-            super().__init__(world, host_id, ids, **conf, **files(tmp_path, host_id))
+        def __init__(self, cluster: PySyncObjCluster, host_id: str, ids: str, **conf: Any) -> None:
+            super().__init__(cluster, host_id, ids, **conf, **files(tmp_path, host_id))
 
     with virtual_time() as clock:
-        world = BaseWorld(clock, cls=Filed)
-        world.elect("a")
+        cluster = PySyncObjCluster(clock, cls=Filed)
+        cluster.elect("a")
         for number in range(10):
-            world.write("a", number)
-        world.run(0.5)
-        b: Any = world.hosts["b"]
+            cluster.write("a", number)
+        cluster.run(0.5)
+        b: Any = cluster.hosts["b"]
         b._SyncObj__forceLogCompaction = True
         b._SyncObj__tryLogCompaction()  # the dump is there, the journal is not compacted yet
-        world.isolate("c")
-        paid = world.write("a", "PAID")
-        world.tick("a")
-        world.deliver("a", "b")
-        world.deliver("b", "a")
-        world.tick("a")
+        cluster.isolate("c")
+        paid = cluster.write("a", "PAID")
+        cluster.tick("a")
+        cluster.deliver("a", "b")
+        cluster.deliver("b", "a")
+        cluster.tick("a")
         before = b.last_index
         b.log.flush()
         copy = tmp_path / "copy"
@@ -143,32 +143,32 @@ def test_s6_base_deletes_acknowledged_entries_at_a_restart(tmp_path: Path) -> No
         for name in ("b.journal", "b.journal.meta", "b.dump"):
             if (tmp_path / name).exists():
                 shutil.copy(tmp_path / name, copy / name)
-        again = BaseHost(BaseWorld(clock, "x"), "b", "abc", **files(copy, "b"))
+        again = BaseHost(PySyncObjCluster(clock, "x"), "b", "abc", **files(copy, "b"))
         again.doTick(0)
         assert paid.acked and again.last_index < before
 
 
 def test_s6_ours_keeps_them_whatever_became_durable_first() -> None:
-    world = OurWorld()
-    world.elect("a")
+    cluster = OurWorld()
+    cluster.elect("a")
     for number in range(10):
-        world.write("a", f"w{number}")
-        world.run(0.02)
-    b = world.hosts["b"]
+        cluster.write("a", f"w{number}")
+        cluster.run(0.02)
+    b = cluster.hosts["b"]
     b.state.flush(lambda error: None)
-    world.run(0.3)  # the state is ahead of the journal's base now
-    world.isolate("c")
-    paid = world.write("a", "PAID")
-    world.run(0.2)
+    cluster.run(0.3)  # the state is ahead of the journal's base now
+    cluster.isolate("c")
+    paid = cluster.write("a", "PAID")
+    cluster.run(0.2)
     before = b.journal.last_index
-    world.kill("b")
-    b = world.restart("b")
+    cluster.kill("b")
+    b = cluster.restart("b")
     assert paid.acked and b.journal.last_index == before
-    world.isolate("a")
-    world.heal("c", "b")
-    world.elect("b", skip="a")
-    world.run(1.0, skip="a")
-    assert world.values("c")[-1] == world.values("b")[-1] == "PAID"
+    cluster.isolate("a")
+    cluster.heal("c", "b")
+    cluster.elect("b", skip="a")
+    cluster.run(1.0, skip="a")
+    assert cluster.values("c")[-1] == cluster.values("b")[-1] == "PAID"
 
 
 # --- S7: the commit index is ahead of the log -----------------------------------------------------
@@ -185,90 +185,90 @@ def test_s7_base_commits_alone_after_its_meta_outlived_its_journal(tmp_path: Pat
         journal._destroy()
 
     class Filed(BaseHost):
-        def __init__(self, world: BaseWorld, host_id: str, ids: str, **conf: Any) -> None:
+        def __init__(self, cluster: PySyncObjCluster, host_id: str, ids: str, **conf: Any) -> None:
             path = str(tmp_path / f"{host_id}.journal")
-            super().__init__(world, host_id, ids, **conf, journalFile=path)
+            super().__init__(cluster, host_id, ids, **conf, journalFile=path)
 
     with virtual_time() as clock:
-        world = BaseWorld(clock, cls=Filed)
-        world.let_stand("a")
-        world.tick("a")
-        world.deliver("a", "b")
-        world.deliver("b", "a")
-        assert world.hosts["a"].leads
-        world.isolate("a")
-        alone = world.write("a", "alone")
+        cluster = PySyncObjCluster(clock, cls=Filed)
+        cluster.let_stand("a")
+        cluster.tick("a")
+        cluster.deliver("a", "b")
+        cluster.deliver("b", "a")
+        assert cluster.hosts["a"].leads
+        cluster.isolate("a")
+        alone = cluster.write("a", "alone")
         for _ in range(5):
-            world.tick("a")
+            cluster.tick("a")
         assert alone.acked
 
 
 def test_s7_ours_never_commits_beyond_its_log() -> None:
-    world = OurWorld()
-    world.elect("a")
-    world.run(0.3)
+    cluster = OurWorld()
+    cluster.elect("a")
+    cluster.run(0.3)
     for host_id in "abc":
-        world.kill(host_id)
-        log = world.hosts[host_id].disk.log
+        cluster.kill(host_id)
+        log = cluster.hosts[host_id].disk.log
         assert log is not None
         for key in [key for key in log.tables["log"] if key > KEY.pack(2)]:
             del log.tables["log"][key]
         term, vote, _ = codec.loads(log.tables["meta"][b"hard"])
         log.tables["meta"][b"hard"] = codec.dumps([term, vote, 8])
     for host_id in "abc":
-        host = world.restart(host_id)
+        host = cluster.restart(host_id)
         assert host.engine.commit_index <= host.journal.last_index
-    leader = world.elect("a")
-    world.isolate("a")
-    alone = world.write("a", "alone")
-    world.run(0.6, skip="bc")
+    leader = cluster.elect("a")
+    cluster.isolate("a")
+    alone = cluster.write("a", "alone")
+    cluster.run(0.6, skip="bc")
     assert not alone.acked and leader.engine.commit_index < leader.journal.last_index
 
 
 # --- S8: a journal without a snapshot on disk -----------------------------------------------------
 
 
-def _alone(clock: Clock, path: str) -> tuple[BaseWorld, BaseHost]:
-    world = BaseWorld(clock, "a", journalFile=path)
-    world.hosts["a"].stand()
-    return world, world.hosts["a"]
+def _alone(clock: Clock, path: str) -> tuple[PySyncObjCluster, BaseHost]:
+    cluster = PySyncObjCluster(clock, "a", journalFile=path)
+    cluster.hosts["a"].stand()
+    return cluster, cluster.hosts["a"]
 
 
 def test_s8_base_comes_back_empty_after_a_clean_restart(tmp_path: Path) -> None:
     path = str(tmp_path / "a.journal")
     with virtual_time() as clock:
-        world, host = _alone(clock, path)
-        world.tick("a", 0.0)
+        cluster, host = _alone(clock, path)
+        cluster.tick("a", 0.0)
         for number in range(50):
-            world.write("a", number)
-        world.run(0.5)
+            cluster.write("a", number)
+        cluster.run(0.5)
         assert len(host.values) == 50
         host.forceLogCompaction()
-        world.run(1.5)
+        cluster.run(1.5)
         host.log.flush()
         host.log._destroy()
-        world, host = _alone(clock, path)
-        world.run(2.0)
-        after = world.write("a", "after")
-        world.run(2.0)
+        cluster, host = _alone(clock, path)
+        cluster.run(2.0)
+        after = cluster.write("a", "after")
+        cluster.run(2.0)
         assert host.values == [] and not after.acked
 
 
 def test_s8_ours_has_everything_after_any_restart() -> None:
-    world = OurWorld("a", trailing_entries=1, compact_slack_entries=1)
-    world.elect("a")
+    cluster = OurWorld("a", trailing_entries=1, compact_slack_entries=1)
+    cluster.elect("a")
     for number in range(50):
-        world.write("a", f"w{number}")
-        world.run(0.02)
-    world.compact("a")
-    world.run(0.5)
-    assert world.hosts["a"].journal.base_index > 40
-    world.kill("a")
-    world.restart("a")
-    world.run(2.0)
-    after = world.write("a", "after")
-    world.run(0.5)
-    assert len(world.values("a")) == 51 and after.acked
+        cluster.write("a", f"w{number}")
+        cluster.run(0.02)
+    cluster.compact("a")
+    cluster.run(0.5)
+    assert cluster.hosts["a"].journal.base_index > 40
+    cluster.kill("a")
+    cluster.restart("a")
+    cluster.run(2.0)
+    after = cluster.write("a", "after")
+    cluster.run(0.5)
+    assert len(cluster.values("a")) == 51 and after.acked
 
 
 # --- S9: calls that never end ---------------------------------------------------------------------
@@ -276,26 +276,26 @@ def test_s8_ours_has_everything_after_any_restart() -> None:
 
 def test_s9_base_never_answers_a_forwarded_call_whose_request_or_reply_was_lost() -> None:
     with virtual_time() as clock:
-        world = BaseWorld(clock)
-        world.elect("a")
-        request = world.write("b", "x")
-        world.tick("b")
-        _lose(world, "b", "a")
-        world.run(30.0)
-        reply = world.write("b", "y")
-        world.tick("b")
-        world.deliver("b", "a")
-        world.tick("a")
-        _lose(world, "b", "a")
-        world.run(30.0)
+        cluster = PySyncObjCluster(clock)
+        cluster.elect("a")
+        request = cluster.write("b", "x")
+        cluster.tick("b")
+        _lose(cluster, "b", "a")
+        cluster.run(30.0)
+        reply = cluster.write("b", "y")
+        cluster.tick("b")
+        cluster.deliver("b", "a")
+        cluster.tick("a")
+        _lose(cluster, "b", "a")
+        cluster.run(30.0)
         assert not request.ended and not reply.ended
-        assert "y" in world.values("b")
+        assert "y" in cluster.values("b")
 
 
-def _lose(world: Any, one: str, other: str) -> None:
+def _lose(cluster: Any, one: str, other: str) -> None:
     """What is on the way is lost with the connection, which comes back."""
-    world.isolate(one, other)
-    world.heal(one, other)
+    cluster.isolate(one, other)
+    cluster.heal(one, other)
 
 
 class Answer:
@@ -344,25 +344,25 @@ def _caller(host: OurHost) -> Callable[[str], Answer]:
 
 
 def test_s9_ours_ends_every_call_and_applies_it_once() -> None:
-    world = OurWorld()
-    world.elect("a")
-    host = world.hosts["b"]
+    cluster = OurWorld()
+    cluster.elect("a")
+    host = cluster.hosts["b"]
     put = _caller(host)
     request = put("w/1")
-    world.tick("b")
-    assert world.queues[("b", "a")]
-    _lose(world, "b", "a")
-    world.run(3.0)
+    cluster.tick("b")
+    assert cluster.queues[("b", "a")]
+    _lose(cluster, "b", "a")
+    cluster.run(3.0)
     reply = put("w/2")
-    world.tick("b")
-    world.deliver("b", "a")
-    world.tick("a")
-    _lose(world, "b", "a")
-    world.run(3.0)
+    cluster.tick("b")
+    cluster.deliver("b", "a")
+    cluster.tick("a")
+    _lose(cluster, "b", "a")
+    cluster.run(3.0)
     assert request.result is not None and reply.result is not None
     records = host.state.machine.kv_range(prefix="w/")
     assert [record.version for record in records] == [1, 1]
-    world.isolate("b")
+    cluster.isolate("b")
     lonely = put("w/3")
-    world.run(4.5)
+    cluster.run(4.5)
     assert lonely.error is not None and lonely.error.outcome != "applied"

@@ -27,7 +27,7 @@ from quorate.core.wire.frames import FROM_DIALLER, Decoder
 from quorate.core.wire.limits import WireLimits
 from quorate.core.wire.ports import free_ports
 from quorate.core.wire.send_queues import Lanes
-from tests.core.raft.contracts.base import BaseWorld, virtual_time
+from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
 from tests.core.raft.contracts.ours import OurWorld
 from tests.core.wire.hosts import cluster, connected, make, until
 
@@ -191,12 +191,12 @@ def test_s12_ours_refuses_strangers_unchanged_and_serves_its_peer() -> None:
 
 
 def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
-    world = OurWorld("abcde")
-    world.elect("a")
-    world.isolate("c")
-    host = world.hosts["c"]
+    cluster = OurWorld("abcde")
+    cluster.elect("a")
+    cluster.isolate("c")
+    host = cluster.hosts["c"]
     host.engine.election_deadline = 0.0
-    world.run(2.0)
+    cluster.run(2.0)
     term, round_ = host.engine.term, host.engine.elections._pre_vote_round
     for number in range(5):
         for message in (
@@ -205,10 +205,10 @@ def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
             {"type": "vote_reply", "term": term + 1, "ok": True},
             {"type": "timeout_now", "term": term},
         ):
-            world.inject(f"x{number}", "c", message)
+            cluster.inject(f"x{number}", "c", message)
     for message in ({}, {"type": []}, {"type": "append"}, {"type": "vote_reply", "ok": True}):
-        world.inject("a", "c", message)
-    world.run(0.1)
+        cluster.inject("a", "c", message)
+    cluster.run(0.1)
     assert not host.leads and host.engine.term == term and host.fatal is None
     assert host.malformed == 4
 
@@ -219,19 +219,19 @@ def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
 def test_s13_base_ends_a_message_twice_for_some_lengths() -> None:
     errors: list[str] = []
     with virtual_time() as clock:
-        world = BaseWorld(clock, appendEntriesBatchSizeBytes=200)
-        world.elect("a")
+        cluster = PySyncObjCluster(clock, appendEntriesBatchSizeBytes=200)
+        cluster.elect("a")
         for length in range(150, 420):
-            world.write("a", "x" * length)
-            world.tick("a")
+            cluster.write("a", "x" * length)
+            cluster.tick("a")
             for other in "bc":
-                while world.queues[("a", other)]:
+                while cluster.queues[("a", other)]:
                     try:
-                        world.deliver("a", other, 1)
+                        cluster.deliver("a", other, 1)
                     except Exception as error:
                         errors.append(type(error).__name__)
-            world.deliver("b", "a")
-            world.deliver("c", "a")
+            cluster.deliver("b", "a")
+            cluster.deliver("c", "a")
     assert errors
 
 
