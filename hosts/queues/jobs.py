@@ -28,9 +28,9 @@ from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, 
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import Budget
+from quorate.hosts.model.batching import Batches
 from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.batches import Batches
 from quorate.hosts.queues.legacy import JobsMoved, OldWrites
 from quorate.hosts.queues.legacy_workers import OldWorkers
 from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Shown, size_of
