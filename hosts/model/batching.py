@@ -1,90 +1,116 @@
-"""Combines the calls that one host makes in one iteration of its event loop into few commands."""
+"""Combines the calls that one host makes in one iteration of its event loop into few writes.
+
+Invariant: the writes of one key start in the order of their calls.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import copy
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Final, Generic, TypeVar
+from collections.abc import Awaitable, Callable, Iterable
+from copy import copy
+from typing import Generic, NamedTuple, TypeVar
 
+from quorate.core.errors import QuorateError
 from quorate.core.group.loop_guard import OwnLoop
-from quorate.core.machine.jobs.job_commands import JOBS_MAX
+from quorate.core.group.task_set import TaskSet
 
+K = TypeVar("K")
 T = TypeVar("T")
 R = TypeVar("R")
-BATCH_BYTES_MAX: Final = 128 * 1024
-"""A larger command would save nothing, and hold up other writes on a slow link."""
-TIMEOUT_STEP_S: Final = 0.05
-"""Calls share a command, and so a deadline, only if their timeouts differ by less than this."""
+
+
+class BatchLimits(NamedTuple):
+    """When a call starts a new batch."""
+
+    items_max: int
+    bytes_max: int
+    spread_max_s: float
+    """How far a call's time limit may be from that of the batch's first call."""
 
 
 class _Batch(Generic[T, R]):
-    def __init__(self, left_s: float) -> None:
-        self.left_s = left_s
+    def __init__(self, limit_s: float, options: object) -> None:
+        self.first_limit_s = self.limit_s = limit_s
+        self.options = options
         self.size_bytes = 0
-        self.calls: dict[asyncio.Future[R | None], T] = {}
+        self.calls: dict[asyncio.Future[R], T] = {}
         self.task: asyncio.Task[None] | None = None
 
 
-class Batches(Generic[T, R]):
-    """Collects items by queue.
+class Batcher(Generic[K, T, R]):
+    """Collects items by key.
 
     Args:
         loop: The host's event loop.
-        send: Commits the items of one queue within a timeout, and returns an outcome, by
-            position, for each that was not simply accepted.
+        write: Takes a key, its items and the largest of their time limits, and returns a result
+            for each item.
+        limits: The limits of one batch.
     """
 
     def __init__(
-        self, loop: OwnLoop, send: Callable[[float, str, list[T]], Awaitable[Mapping[int, R]]]
+        self,
+        loop: OwnLoop,
+        write: Callable[[K, list[T], float], Awaitable[Iterable[R]]],
+        limits: BatchLimits,
     ) -> None:
-        self._loop, self._send = loop, send
-        self._open: dict[tuple[str, int], _Batch[T, R]] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._loop, self._write, self._limits = loop, write, limits
+        self._open: dict[K, _Batch[T, R]] = {}
+        self._tasks = TaskSet(loop, "batched write")
 
-    async def add(self, left_s: float, queue: str, item: T, size_bytes: int) -> R | None:
-        """Commit an item, which must be valid. Return its outcome, or None if it was accepted."""
-        answer, key = self._loop.create_future(), (queue, round(left_s / TIMEOUT_STEP_S))
-        batch = self._open.get(key)
+    def is_waiting(self, key: K) -> bool:
+        """Return whether a write of the key is about to start, which others must not overtake."""
+        return key in self._open
+
+    async def add(
+        self, key: K, item: T, size_bytes: int, limit_s: float, options: object = None
+    ) -> R:
+        """Write an item together with others that have equal `options`, and return its result.
+
+        The item must be valid, because an error fails its whole batch. `limit_s` is a timeout or
+        a deadline, whichever `write` expects.
+        """
+        future, batch, limits = self._loop.create_future(), self._open.get(key), self._limits
         if (
             batch is None
-            or len(batch.calls) == JOBS_MAX
-            or batch.size_bytes + size_bytes > BATCH_BYTES_MAX
+            or len(batch.calls) == limits.items_max
+            or batch.size_bytes + size_bytes > limits.bytes_max
+            or batch.options != options
+            or abs(limit_s - batch.first_limit_s) > limits.spread_max_s
         ):
-            batch = self._open[key] = _Batch(left_s)
-            task = self._loop.create_task(self._run(key, batch), f"queue {queue}")
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
-        elif left_s > batch.left_s:
-            batch.left_s = left_s
-        batch.calls[answer] = item
+            batch = self._open[key] = _Batch(limit_s, options)
+            self._tasks.spawn(self._run(key, batch))
+        elif limit_s > batch.limit_s:
+            batch.limit_s = limit_s
+        batch.calls[future] = item
         batch.size_bytes += size_bytes
         try:
-            return await answer
+            return await future
         except asyncio.CancelledError:
-            del batch.calls[answer]
+            del batch.calls[future]
             if batch.task is not None and not batch.calls:
                 batch.task.cancel()  # which withdraws a command that was not sent yet
             raise
 
-    async def _run(self, key: tuple[str, int], batch: _Batch[T, R]) -> None:
+    async def _run(self, key: K, batch: _Batch[T, R]) -> None:
         if self._open.get(key) is batch:
             del self._open[key]
         batch.task = asyncio.current_task()
-        answers = [answer for answer in batch.calls if not answer.done()]
-        if not answers:
+        futures = [future for future in batch.calls if not future.done()]
+        if not futures:
             return
         try:
-            unusual = await self._send(batch.left_s, key[0], [batch.calls[one] for one in answers])
+            items = [batch.calls[future] for future in futures]
+            results = await self._write(key, items, batch.limit_s)
+            for future, result in zip(futures, results, strict=True):
+                if not future.done():
+                    future.set_result(result)
         except Exception as error:
-            for answer in answers:
-                if not answer.done():  # a copy, because each caller adds its own request ID
-                    answer.set_exception(copy.copy(error))
+            # Each caller adds its own request ID to the error, so callers cannot share one.
+            is_shared = len(futures) > 1 and isinstance(error, QuorateError)
+            for future in futures:
+                if not future.done():
+                    future.set_exception(copy(error) if is_shared else error)
         except asyncio.CancelledError:
-            for answer in answers:
-                answer.cancel()
+            for future in futures:
+                future.cancel()
             raise
-        else:
-            for at, answer in enumerate(answers):
-                if not answer.done():
-                    answer.set_result(unusual.get(at))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
@@ -28,7 +28,7 @@ from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, 
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import Budget
-from quorate.hosts.model.batching import Batches
+from quorate.hosts.model.batching import Batcher, BatchLimits
 from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.legacy import JobsMoved, OldWrites
@@ -48,6 +48,12 @@ CHECK_QUEUES: Final = 200
 PAGE_BYTES: Final = 2 * 1024 * 1024
 STATISTICS_QUEUES_MAX: Final = 2000
 """`statistics` covers the first this many queues by name."""
+TIMEOUT_STEP_S: Final = 0.05
+"""Calls share a command, and so a deadline, only if their timeouts differ by less than this."""
+BATCH: Final = BatchLimits(job_commands.JOBS_MAX, 128 * 1024, TIMEOUT_STEP_S)
+"""A larger command would save nothing, and hold up other writes on a slow link."""
+BatchKey = tuple[str, int]
+"""A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
 PLAIN: Final = PutOptions("normal", 0, None)[:-1]
 Put = tuple[NewJob, dict[str, Any] | None]
 """A job, and the options that its handle declares."""
@@ -68,8 +74,8 @@ class Jobs:
         self._waits = Waits(group, self, is_up)
         self._is_switched = False
         """Whether the waiting callers have been told that the job commands are in use."""
-        self._puts = Batches(group.own_loop, self._send_puts)
-        self._reports = Batches(group.own_loop, self._send_reports)
+        self._puts = Batcher(group.own_loop, self._put_batch, BATCH)
+        self._reports = Batcher(group.own_loop, self._report_batch, BATCH)
         self._gathered: dict[str, Any] | None = None
         self.turn = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
@@ -173,7 +179,8 @@ class Jobs:
             # It gets its own command, which fails if the upload is gone.
             outcome = (await self._send_puts(left_s, queue, [(job, how.declared)])).get(0)
         else:
-            outcome = await self._puts.add(left_s, queue, (job, how.declared), size_of_job(job))
+            key = queue, round(left_s / TIMEOUT_STEP_S)
+            outcome = await self._puts.add(key, (job, how.declared), size_of_job(job), left_s)
         if outcome == "full":
             raise checks.full(queue)
         return outcome
@@ -193,6 +200,12 @@ class Jobs:
         outcomes = await self._send_puts(left_s, queue, puts)
         count = min((at for at, one in outcomes.items() if one == "full"), default=len(jobs))
         return count, [one for one in outcomes.values() if one != "full"]
+
+    async def _put_batch(
+        self, key: BatchKey, puts: list[Put], left_s: float
+    ) -> Iterable[NotAdded | None]:
+        outcomes = await self._send_puts(left_s, key[0], puts)
+        return map(outcomes.get, range(len(puts)))
 
     async def _send_puts(self, left_s: float, queue: str, puts: list[Put]) -> dict[int, NotAdded]:
         jobs, declared, last = [job for job, _ in puts], dict[str, Any](), None
@@ -290,15 +303,17 @@ class Jobs:
             JobLost: A result or an extension came too late.
         """
         report = checked_report(id_, token, *how)
-        if await self._reports.add(left_s, checks.name(queue), report, size_of(report)):
+        key = checks.name(queue), round(left_s / TIMEOUT_STEP_S)
+        if not await self._reports.add(key, report, size_of(report), left_s):
             raise JobLost(
                 f"job {id_!r} of queue {queue!r} no longer belongs to this worker: it was "
                 "cancelled, or not done within its ttl; nothing was changed"
             )
 
-    async def _send_reports(self, left_s: float, queue: str, sent: list[Report]) -> dict[int, str]:
-        lost, _ = await self._write(left_s, lambda by, s: by.exchange(s, queue, sent, None))
-        return dict.fromkeys(lost, "lost")
+    async def _report_batch(self, key: BatchKey, sent: list[Report], left_s: float) -> list[bool]:
+        """Return whether each report came in time."""
+        lost, _ = await self._write(left_s, lambda by, s: by.exchange(s, key[0], sent, None))
+        return [at not in lost for at in range(len(sent))]
 
     # --- inspection and administration ------------------------------------------------------------
 

@@ -7,7 +7,7 @@ for store updates.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
 from quorate.consistency.store.keyspace import UpdateRequest
 from quorate.consistency.store.members import check_session, needs_check
-from quorate.consistency.store.receipts import Receipt, Version
+from quorate.consistency.store.receipts import Receipt, Version, new_receipt, new_version
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
@@ -25,11 +25,11 @@ from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
 from quorate.core.group.signal import Advance
 from quorate.core.machine import results
 from quorate.core.tuples import maker
+from quorate.hosts.model.batching import Batcher, BatchLimits
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, size_of
-from quorate.hosts.topics.batching import Draft, Gatherer
 from quorate.hosts.topics.declarations import PendingDeclarations
 from quorate.hosts.topics.rows import Row, Stored
 from quorate.hosts.topics.unsequenced import STORE, UnsequencedMessages
@@ -40,6 +40,9 @@ PLAIN_OPTIONS: Final = frozenset(("consistency", "session", "timeout"))
 PLAIN_LEVELS: Final = ("strong", "eventual")
 _PLAIN: Final = UpdateRequest("strong", 0.0)[2:]
 _new_wanted: Final = maker(UpdateRequest)
+BATCH: Final = BatchLimits(items_max=rows.SLOTS, bytes_max=64 * 1024, spread_max_s=0.01)
+Draft = tuple[str, bytes, tracing.Carried]
+"""(subject, encoded value, trace context)"""
 
 
 def draft_of(topic: str, subject: str, value: Any, kind: type[Any] | None) -> Draft:
@@ -50,6 +53,15 @@ def draft_of(topic: str, subject: str, value: Any, kind: type[Any] | None) -> Dr
 def _thing_of(row: Stored) -> str:
     """Return the key under which the group stores a topic's request IDs."""
     return f"topic\0{row.topic}"
+
+
+def _receipts(first: Receipt, count: int) -> Iterator[Receipt]:
+    """Yield the receipts of one write, whose messages have consecutive sequence numbers."""
+    fields: list[Any] = list(first)
+    actor, first_seq, stamp = first.version
+    for seq in range(first_seq, first_seq + count):
+        fields[2] = new_version((actor, seq, stamp))
+        yield new_receipt(tuple(fields))
 
 
 class Publisher:
@@ -63,7 +75,7 @@ class Publisher:
         self.cluster: Callable[[], object] = lambda: self
         """Identifies this cluster among several in one process."""
         self.total = 0
-        self._gatherer = Gatherer(self._group.own_loop, self._write)
+        self._batcher = Batcher(self._group.own_loop, self._write_batch, BATCH)
         self._may_pack = False
         self._waiting_publishes = OrderedDict[object, None]()
         """The publishes that wait for the definition of the topics' store, oldest first."""
@@ -133,11 +145,15 @@ class Publisher:
             await check_session(store.core.plane, wanted.session, wanted.until)
         if not self._may_pack:
             self._may_pack = self._background.may_pack
-        # A message that is not durable never waits, so gathering would only delay it.
+        # A message that is not durable never waits, so batching would only delay it.
         alone = wanted.retry is not None or not wanted.durable or not self._may_pack
-        if alone and not self._gatherer.is_waiting(topic):
+        if alone and not self._batcher.is_waiting(topic):
             return await self._write(topic, [draft], wanted)
-        return await self._gatherer.publish(topic, draft, wanted, alone=alone)
+        size_bytes = BATCH.bytes_max + 1 if alone else len(draft[1])
+        if draft[2]:
+            size_bytes += sum(map(len, draft[2].get("v", {}).values()))
+        shared = wanted.level, wanted[2:]  # all options except the deadline
+        return await self._batcher.add(topic, (draft, wanted), size_bytes, wanted.until, shared)
 
     async def _wanted(self, topic: str, options: Any) -> UpdateRequest:
         store = self._store
@@ -162,6 +178,12 @@ class Publisher:
         finally:
             del waiting[ticket]
             self._wait_ended.notify()
+
+    async def _write_batch(
+        self, topic: str, calls: list[tuple[Draft, UpdateRequest]], until: float
+    ) -> Iterator[Receipt]:
+        drafts, request = [draft for draft, _ in calls], calls[0][1]._replace(until=until)
+        return _receipts(await self._write(topic, drafts, request), len(drafts))
 
     async def _write(self, topic: str, drafts: list[Draft], wanted: UpdateRequest) -> Receipt:
         """Write messages together, and return the receipt of the first."""
