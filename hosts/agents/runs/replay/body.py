@@ -21,6 +21,7 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patches import Patches
@@ -136,6 +137,7 @@ class Body:
         current_voice.set(None)
         current_run.set(self)
         try:
+            check_asyncio()
             method, args, kwargs = self._bind(self._load(self._run.body))
         except Exception as error:
             self.sequencer.end(Outcome(error=error, mismatch=text_of(error)))

@@ -16,6 +16,7 @@ from types import FrameType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
+from quorate.hosts.agents.runs.replay import asyncio_internals as internals
 from quorate.hosts.agents.runs.replay.loop_patch import Callback, LoopHooks, Ready
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.stack_inspection import (
@@ -36,8 +37,6 @@ ROUNDS_AT_ONCE: Final = 50
 """The rounds of callbacks that run before the scheduler yields to the event loop."""
 ROUNDS_TO_SETTLE: Final = 1000
 """The rounds after which a busy body is assumed to spin, and counts as settled."""
-_WRAPPERS: Final = {"wait_for": "fut", "_cancel_and_wait": "fut", "shield": "inner"}
-"""The functions of asyncio that wait for one other future, and the variable that holds it."""
 _EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
@@ -103,7 +102,7 @@ class BodyScheduler:
         self._strands: dict[BodyTask, None] = {}
         self._by_task: WeakKeyDictionary[Any, BodyTask] = WeakKeyDictionary()
         self._wrappers: WeakSet[Any] = WeakSet()
-        """The futures of `_WRAPPERS` that wait for the body's own work."""
+        """The futures of `internals.WRAPPERS` that wait for the body's own work."""
         self._unordered: dict[FrameType, list[BodyTask]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
         self._started: list[Ready] = []
@@ -192,7 +191,7 @@ class BodyScheduler:
                 self._sort_cancellations(first)
             while self._unordered:
                 frame, strands = self._unordered.popitem()
-                start_in_given_order(strands, frame.f_locals.get("fs"))
+                start_in_given_order(strands, frame.f_locals.get(internals.FUTURES))
 
     def _sort_cancellations(self, first: int) -> None:
         """Task groups cancel their tasks in the order of a set."""
@@ -262,7 +261,7 @@ class BodyScheduler:
             return True
         if future in self._wrappers:
             return True
-        children = getattr(future, "_children", None)  # of `gather`
+        children = getattr(future, internals.GATHERED, None)
         return children is not None and all(map(self._is_inside, children))
 
     def has_plain_timers(self) -> bool:
@@ -338,7 +337,7 @@ class BodyScheduler:
             self._started.append(Ready(callback, args, context))
             return self._started[-1]
         if context is None:
-            mine = self.current is not None and module_of(_frame(1)) == "asyncio.timeouts"
+            mine = self.current is not None and module_of(_frame(1)) == internals.TIMEOUTS
             if mine and not self.closed and not inspect_caller(_frame(1))[0]:  # it has expired
                 return self._on_timer(0.0, False, Ready(callback, args, copy_context()).run)
         else:
@@ -372,9 +371,9 @@ class BodyScheduler:
             return self._hooks.plain(how)(time, callback, *args, context=context)
         now = self._loop.time()
         seconds = round(time - now, 3) if how == "call_at" else time
-        if module_of(caller) in ("asyncio.tasks", "asyncio.timeouts"):
+        if module_of(caller) in (internals.TASKS, internals.TIMEOUTS):
             fire = Ready(callback, args, context).run
-            return self._on_timer(seconds, caller.f_code.co_name == "sleep", fire)
+            return self._on_timer(seconds, caller.f_code.co_name == internals.SLEEP, fire)
         timer = self._hooks.plain(how)(time, callback, *args, context=context)
         if len(self._plain_timers) % 256 == 255:
             self.has_plain_timers()  # drops those that are over
@@ -390,19 +389,19 @@ class BodyScheduler:
             or inspect_caller(caller)[0]
         ):
             return future
-        if name == "_cancel_and_wait" and _frame(2).f_locals.get("timeout", 1) <= 0:
+        if name == internals.EXPIRED_WAIT and _frame(2).f_locals.get("timeout", 1) <= 0:
             future = _ExpiredWait(loop=self._loop)
             timer = self._on_timer(0.0, False, partial(future.set_result, None))
             future.add_done_callback(lambda _: timer.cancel())
-        if name in _WRAPPERS and module == "asyncio.tasks":
-            inner = caller.f_locals[_WRAPPERS[name]]
+        if name in internals.WRAPPERS and module == internals.TASKS:
+            inner = caller.f_locals[internals.WRAPPERS[name]]
             if asyncio.iscoroutine(inner) or self._is_inside(inner):
                 self._wrappers.add(future)
-        elif name in ("sleep", "_wait") or module == "asyncio.taskgroups":
+        elif name in (internals.SLEEP, internals.WAIT) or module == internals.TASK_GROUPS:
             strand.made = future, Blocked.INSIDE
-        elif module.startswith(("asyncio.tasks", "asyncio.locks", "asyncio.queues", "anyio.")):
+        elif module.startswith(internals.SHARED_WAITS):
             is_own = strand.waits_for_own_event or has_own_events(caller)
             strand.made = future, Blocked.INSIDE if is_own else Blocked.UNKNOWN
-        if name == "_wait":
-            strand.racers = tuple(caller.f_locals.get("fs", ()))
+        if name == internals.WAIT:
+            strand.racers = tuple(caller.f_locals.get(internals.FUTURES, ()))
         return future

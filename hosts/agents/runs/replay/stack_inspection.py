@@ -6,6 +6,8 @@ from functools import lru_cache
 from types import FrameType
 from typing import Final
 
+from quorate.hosts.agents.runs.replay.asyncio_internals import AS_COMPLETED
+
 _LOOPS: Final = (
     "asyncio.",
     "quorate.chaos.virtual.loop",
@@ -49,7 +51,7 @@ def inspect_caller(frame: FrameType | None) -> tuple[bool, FrameType | None]:
         is_internal = _is_internal(frame.f_globals.get("__name__", ""))
         if is_internal is not None:
             return is_internal, as_completed
-        if frame.f_code.co_name == "as_completed":
+        if frame.f_code.co_name == AS_COMPLETED:
             as_completed = frame
         frame = frame.f_back
     return False, as_completed
