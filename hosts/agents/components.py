@@ -177,7 +177,6 @@ class AgentComponents:
             self.activations,
             self.streams,
             self.outbox,
-            self.calls,
             self.inbox.forwards,
             self.hosts.speaks,
         )

@@ -33,6 +33,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.rpc import Reply
+from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
 from quorate.hosts.agents.state.backup_barrier import Pause
 from quorate.hosts.backup.copies import Copies, Copy
@@ -97,7 +98,7 @@ class BackupHandler:
         self._host, self._stores, self._pause = host, stores, pause
         self.copies = copies
         self._served: dict[int, _Served] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(host.group.own_loop, "backup")
         self._stopped = False
         answers: dict[str, Answer] = {
             PREPARE: self._prepare,
@@ -115,14 +116,9 @@ class BackupHandler:
 
     def _handler(self, answer: Answer) -> Callable[[str, list[Any], Reply], None]:
         def handle(peer: str, args: list[Any], reply: Reply) -> None:
-            self._spawn(self._reply(answer, args, reply))
+            self._tasks.spawn(self._reply(answer, args, reply))
 
         return handle
-
-    def _spawn(self, work: Any) -> None:
-        task = self._host.loop.create_task(work, name="backup")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     @staticmethod
     async def _reply(answer: Answer, args: list[Any], reply: Reply) -> None:
@@ -187,7 +183,9 @@ class BackupHandler:
         """Restart the timer that deletes an idle copy."""
         if served.timer is not None:
             served.timer.cancel()
-        served.timer = self._host.loop.call_later(IDLE_S, lambda: self._spawn(self._end([number])))
+        served.timer = self._host.loop.call_later(
+            IDLE_S, lambda: self._tasks.spawn(self._end([number]))
+        )
 
     def _asked(self, number: object) -> _Served:
         served = self._served.get(number) if isinstance(number, int) else None
@@ -230,6 +228,5 @@ class BackupHandler:
         """Delete all copies. Call this before the host's files are closed."""
         self._stopped = True
         await asyncio.gather(*(self._end([number]) for number in list(self._served)))
-        for task in list(self._tasks):
-            task.cancel()
+        self._tasks.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -5,13 +5,13 @@ clients.leave [seconds] -> None, when the clients have left or the seconds have 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.group.rpc import Reply, answer
+from quorate.core.group.task_set import TaskSet
 from quorate.hosts.runtime.runtime import Runtime
 
 LEAVE: Final = "clients.leave"
@@ -37,7 +37,7 @@ class Departure:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._avoided_until = float("-inf")
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(runtime.group.own_loop, "disconnect clients")
         self.redirect: Callable[[float], Awaitable[None]] | None = None
         """Set by the admin server: sends its clients away, within the given seconds."""
         runtime.group.requests.handle(LEAVE, self._on_asked)
@@ -70,7 +70,4 @@ class Departure:
         if not args or type(args[0]) is not float or not args[0] >= 0:
             reply(UsageError(f"{LEAVE} takes a number of seconds, not {args!r:.60}"))
             return
-        work = answer(self.send_clients_away(args[0]), reply)
-        task = self._runtime.loop.create_task(work, name="disconnect clients")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(answer(self.send_clients_away(args[0]), reply))

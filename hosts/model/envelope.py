@@ -28,6 +28,7 @@ from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.value_checks import are_simple, is_simple, writable
 from quorate.hosts.model.failures import text_of
+from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.remote_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 
 TYPE: Final = "agents"
@@ -171,6 +172,27 @@ def isolated_call(
     if not kwargs and are_simple(args):
         return args, kwargs
     return decode_call(encode_call(args, kwargs, what))
+
+
+def of_message(message: Message, sender: Sender, target: str, epoch: int, now: float) -> Envelope:
+    """Build the envelope of an ask or a tell. `now` is monotonic. Raises `UsageError`."""
+    if message.body is None:
+        message.body = encode_call(message.args, message.kwargs, message.method)
+    # Hosts share no monotonic clock, so the deadline travels as the time that is left.
+    left_ms = max(1, int((message.deadline - now) * 1000))
+    return [
+        ASK if message.kind == "ask" else TELL,
+        message.id,
+        target,
+        epoch,
+        message.method,
+        message.body,
+        sender.name,
+        sender.epoch,
+        list(message.chain),
+        left_ms,
+        message.options,
+    ]
 
 
 def encode_answer(value: object, what: str, bytes_max: int = BODY_BYTES_MAX) -> bytes:

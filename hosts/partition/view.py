@@ -86,11 +86,6 @@ class PartitionView:
         self._last_state: State = "whole"
 
     @property
-    def away(self) -> set[str]:
-        """The peers that are confirmed to be unreachable."""
-        return set(self._away)
-
-    @property
     def is_calm(self) -> bool:
         """Whether all peers are reachable and no change is pending."""
         return not self._away and not self._changing

@@ -29,7 +29,6 @@ class SuspendDetector:
         self._loop = loop
         self._on_woke = on_woke
         self._timer = platform.open_interval_timer(STEP_S)
-        self.pauses = 0
         if self._timer >= 0:
             keep_from_children(self)
             loop.add_reader(self._timer, self._on_step)
@@ -43,7 +42,6 @@ class SuspendDetector:
         except BlockingIOError:
             return
         if steps > 1:
-            self.pauses += 1
             self._on_woke()
 
     def close(self) -> None:

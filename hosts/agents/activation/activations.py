@@ -176,12 +176,11 @@ class Activations:
             gate(target)
         return self.bring_up(record)
 
-    def bring_up(self, record: AgentRecord, restored: Any = None) -> Activation:
+    def bring_up(self, record: AgentRecord) -> Activation:
         """Create an activation for a binding to this host. Raises `UnknownClass`, `UsageError`."""
         activation = Activation(self, record, self._classes.find(record.kind), spec_of(record.spec))
         key = (record.name, record.life)
-        _, kept = self._checkpoints.pop(key, (0, None))
-        activation.restored = restored if restored is not None else kept
+        _, activation.restored = self._checkpoints.pop(key, (0, None))
         self.here[record.name] = activation
         self._counts["brought_up"] += 1
         activation.start(self.crashes.on_activation(activation))

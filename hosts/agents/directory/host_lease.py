@@ -26,6 +26,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.freeze_detector import FreezeDetector
 from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.directory.hosts import (
@@ -84,7 +85,7 @@ class HostLease:
         self._timer: Timer | None = None
         self._listeners: list[Listener] = []
         self._waiters: dict[asyncio.Future[None], None] = {}
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(context.group.own_loop, "agents' lease")
         self._joining = False
         self.released = asyncio.Event()
         """Clear while activations of a lost lease remain, which a new lease would let act."""
@@ -147,15 +148,10 @@ class HostLease:
         self._started = True
         self._join_soon()
 
-    def _spawn(self, work: Any, name: str) -> None:
-        task = self._context.loop.create_task(work, name=name)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
     def _join_soon(self) -> None:
         if not self._joining and not self._stopped:
             self._joining = True
-            self._spawn(self._join(), "agents' lease")
+            self._tasks.spawn(self._join())
 
     async def _join(self) -> None:
         """Obtain a lease and write the host's row, retrying until that succeeds."""
@@ -243,7 +239,7 @@ class HostLease:
     def tell_soon(self) -> None:
         """Like `tell`, in the background. If it fails, the next join publishes the change."""
         if self.lease and self.state in ("held", "doubtful"):
-            self._spawn(self._tell_quietly(), "update host record")
+            self._tasks.spawn(self._tell_quietly())
 
     def on_beat(self) -> None:
         """Publish changed overrides, because the host that stored them may not reach this one."""
@@ -301,7 +297,7 @@ class HostLease:
         if leader is None:
             return
         self._counts["keepalives"] += 1
-        self._spawn(self._keep_alive(leader, self._lease_to_renew, now), "agents' lease keepalive")
+        self._tasks.spawn(self._keep_alive(leader, self._lease_to_renew, now))
 
     async def _keep_alive(self, leader: str, lease: int, sent_at: float) -> None:
         was_candidate = lease == self._candidate
@@ -353,7 +349,7 @@ class HostLease:
         """Drop everything that runs under the lease, and then let other hosts take over."""
         if lease := self.lease:
             self.on_gone([lease])
-            self._spawn(self._revoke_when_released(lease), "revoke the agents' lease")
+            self._tasks.spawn(self._revoke_when_released(lease))
 
     async def _revoke_when_released(self, lease: int) -> None:
         await self.released.wait()
@@ -422,8 +418,7 @@ class HostLease:
         self._valid_until = float("-inf")
         if self._timer is not None:
             self._timer.cancel()
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         """Return when the tasks have ended, after `stop`."""

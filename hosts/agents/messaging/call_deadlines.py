@@ -20,7 +20,6 @@ from quorate.hosts.model.generators import STREAM
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.forwarding import Forwards
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.agents.messaging.streams import Streams
@@ -42,7 +41,6 @@ class CallDeadlines:
         activations: Activations,
         streams: Streams,
         outbox: Outbox,
-        calls: Calls,
         forwards: Forwards,
         speaks: Callable[[str], int],
     ) -> None:
@@ -51,7 +49,6 @@ class CallDeadlines:
         self._streams = streams
         self._outbox = outbox
         self._keepalive = Keepalive(context, outbox)
-        self._calls = calls
         self._forwards = forwards
         self._speaks = speaks
         self._stoppable: dict[tuple[str, int], tuple[Activation, Message]] = {}

@@ -71,7 +71,6 @@ class Calls:
         interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
-        self._context = context
         self.now: Callable[[], float] = context.group.clock.monotonic
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)

@@ -30,6 +30,7 @@ from quorate.core.errors import (
     Stopped,
     UnknownClass,
 )
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import Retry, backoff_s
@@ -231,7 +232,7 @@ class GuaranteedSender:
         """The number of messages that this host added to each stored queue."""
         self._lines: dict[tuple[str, str], deque[_Letter]] = {}
         """(sender, target) -> the unacknowledged messages, in order."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
         self._waiting = 0
         self._stopped = False
         self._acknowledging = RedeliveryLoop(
@@ -317,11 +318,9 @@ class GuaranteedSender:
         """Start a task outside any turn."""
         outside = current_turn.set(None)
         try:
-            task = self._context.loop.create_task(work, name=name)
+            self._tasks.spawn(work).set_name(name)
         finally:
             current_turn.reset(outside)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     def _check_line(self, line: str, sender: str, target: str) -> None:
         """Raise `Overloaded` if a stored queue is too long. The scan runs only periodically."""
@@ -439,8 +438,7 @@ class GuaranteedSender:
     def stop(self) -> None:
         """Stop delivering. Unacknowledged messages are lost. Safe to call twice."""
         self._stopped = True
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)

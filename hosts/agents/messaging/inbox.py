@@ -317,23 +317,8 @@ class Inbox:
 
     def _parts(self, name: str, epoch: int, message: Message) -> wire.Envelope:
         """Rebuild the envelope of a message that came from another host."""
-        sender = message.sender
-        assert sender is not None
-        if message.body is None:
-            message.body = wire.encode_call(message.args, message.kwargs, message.method)
-        return [
-            wire.ASK if message.kind == "ask" else wire.TELL,
-            message.id,
-            name,
-            epoch,
-            message.method,
-            message.body,
-            sender.name,
-            sender.epoch,
-            list(message.chain),
-            max(1, int((message.deadline - self._clock()) * 1000)),
-            message.options,
-        ]
+        assert message.sender is not None
+        return wire.of_message(message, message.sender, name, epoch, self._clock())
 
     # --- forwarding -------------------------------------------------------------------------------
 

@@ -27,6 +27,7 @@ from quorate.core.errors import (
     StartFailed,
     Timeout,
 )
+from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.call import OutgoingMessage
@@ -94,7 +95,7 @@ class Finder:
         self.on_flushed = self._flushes.on_flushed
         self._overtaken: dict[str, int] = {}
         """Name -> the message number up to which returned messages are not resent."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(context.group.own_loop, "find an agent")
         self._stopped = False
         self._counts = dict.fromkeys(("local", "remote", "held", "flushes"), 0)
 
@@ -127,7 +128,8 @@ class Finder:
             self._counts["local"] += 1
             if isinstance(message, StreamAsk):
                 message.peer, self.pending[message.id] = host, message
-                self._outbox.to_self(self._envelope(target, 0, message))
+                sender = message.sender or self._program
+                self._outbox.to_self(wire.of_message(message, sender, target, 0, self._clock()))
                 return
             try:
                 self._activation_for(target, 0).accept(message)
@@ -143,7 +145,8 @@ class Finder:
     def _remote(self, target: str, route: Route, message: Message) -> None:
         """Add a message to the batch for the route's host."""
         try:
-            parts = self._envelope(target, route.epoch, message)
+            sender = message.sender or self._program
+            parts = wire.of_message(message, sender, target, route.epoch, self._clock())
             is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
             if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
                 raise wire.too_new(target, message.method, route.host)
@@ -174,25 +177,6 @@ class Finder:
             raise refusal
         # The agent's host counts from the arrival, and must not start a call that was given up.
         parts[9] = max(1, parts[9] - int(link.wait_s * 1000))
-
-    def _envelope(self, target: str, epoch: int, message: Message) -> wire.Envelope:
-        if message.body is None:
-            message.body = wire.encode_call(message.args, message.kwargs, message.method)
-        sender = message.sender or self._program
-        left_ms = max(1, int((message.deadline - self._clock()) * 1000))
-        return [
-            wire.ASK if message.kind == "ask" else wire.TELL,
-            message.id,
-            target,
-            epoch,
-            message.method,
-            message.body,
-            sender.name,
-            sender.epoch,
-            list(message.chain),
-            left_ms,
-            message.options,
-        ]
 
     def _on_unsent(self, target: str, message: Message) -> None:
         """Reroute a message that could not be sent."""
@@ -255,11 +239,7 @@ class Finder:
             hold = self.holds[target] = Hold()
             self._counts["held"] += 1
             if not self._stopped:
-                task = self._context.loop.create_task(
-                    self._find(target, hold), name=f"find {target}"
-                )
-                self._tasks.add(task)
-                task.add_done_callback(self._tasks.discard)
+                self._tasks.spawn(self._find(target, hold))
         return hold
 
     async def _find(self, target: str, hold: Hold) -> None:
@@ -423,8 +403,7 @@ class Finder:
         for hold in self.holds.values():
             for message in hold.take():
                 message.fail(NotCommitted(f"{message.method}: the host stopped before it was sent"))
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
         self._flushes.stop()
 
     async def wait_stopped(self) -> None:

@@ -46,7 +46,6 @@ class Monitor:
         self.life = life
         """The incarnation that is watched, or 0 while none is known."""
         self._future: asyncio.Future[Exit] = monitors.create_future()
-        self._checking: asyncio.Task[None] | None = None
         self._given = False
 
     @property

@@ -17,6 +17,7 @@ from quorate.consistency.store.session import Session
 from quorate.core import codec
 from quorate.core.errors import OwnerDead, QuorateError, Timeout
 from quorate.core.group.leases import Lease, Leases
+from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.agents.ownership import lease_owner
@@ -59,7 +60,7 @@ class OwnerLeases:
         self._held: dict[Owner, _Holding] = {}
         self._strings: OrderedDict[int, str] = OrderedDict()
         """Lease -> the description of its owner, if this host has seen it."""
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = TaskSet(self._group.own_loop, "owner lease")
         self._sessions = 0
         self._stopped = False
 
@@ -155,13 +156,11 @@ class OwnerLeases:
                 await lease.revoke(timeout=REVOKE_TIMEOUT_S)
 
     def _spawn(self, work: Any) -> asyncio.Task[Any]:
-        task: asyncio.Task[Any] = self._group.own_loop.create_task(work, "owner lease")
-        self._tasks.add(task)
+        task = self._tasks.spawn(work)
         task.add_done_callback(self._on_end)
         return task
 
     def _on_end(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
         if not task.cancelled():
             task.exception()  # already reported to any waiter
 
@@ -209,8 +208,7 @@ class OwnerLeases:
     def stop(self) -> None:
         """Stop granting and renewing leases. Safe to call twice."""
         self._stopped = True
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -55,18 +55,12 @@ class Balancer:
         *,
         move: MoveAgent,
         is_quiet: Callable[[], bool],
-        calm_s: float = CALM_S,
-        every_s: float = EVERY_S,
-        moves_max: int = MOVES_MAX,
     ) -> None:
         self._group = group
         self._candidates = candidates
         self._loop = loop
         self._move = move
         self._is_quiet = is_quiet
-        self._calm_s = calm_s
-        self._every_s = every_s
-        self._moves_max = moves_max
         self._now = group.clock.monotonic
         self._timer: Timer | None = None
         self._task: asyncio.Task[None] | None = None
@@ -96,7 +90,7 @@ class Balancer:
             self._plan()
             self.look()
 
-        self._timer = self._group.scheduler.call_later(self._every_s, on_time)
+        self._timer = self._group.scheduler.call_later(EVERY_S, on_time)
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -123,7 +117,7 @@ class Balancer:
         if hosts != self._hosts or self._calm_since is None:
             self._hosts, self._calm_since = hosts, now
             self._hot.clear()
-        return now - self._calm_since >= self._calm_s
+        return now - self._calm_since >= CALM_S
 
     def look(self) -> None:
         """Take the next step, if it is time for one."""
@@ -147,7 +141,7 @@ class Balancer:
             pool,
             counts,
             movable,
-            moves_max=self._moves_max,
+            moves_max=MOVES_MAX,
             former=self._levelled,
             where=self._candidates.where,
             cooling=tuple(self._cooling),

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 CPU_SHARE: Final = 0.4
@@ -25,8 +24,6 @@ WEIGHT_MIN_STEPS: Final = 2
 OVERLOADED_CPU: Final = 0.9
 OVERLOADED_MEMORY: Final = 0.95
 OVERLOADED_LAG_S: Final = 0.25
-
-_NOTHING: Final[Mapping[str, float]] = MappingProxyType({})
 
 
 class Load(NamedTuple):

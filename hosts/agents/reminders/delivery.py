@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, TooManyCrashes
+from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import Retry
 from quorate.core.retry_policy import after_failure
 from quorate.core.value_checks import writable
@@ -69,7 +70,7 @@ class Deliveries:
         self._timer: Timer | None = None
         self._soon = False
         self._stopped = False
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSet(context.group.own_loop, "delivery")
         self._counts = dict.fromkeys(("done", "failed", "put_off", "told"), 0)
 
     # --- methods for subclasses -------------------------------------------------------------------
@@ -361,10 +362,8 @@ class Deliveries:
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
         if self._stopped:
             work.close()
-            return
-        task = self._context.loop.create_task(work, name=name)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        else:
+            self._tasks.spawn(work).set_name(name)
 
     # --- shutdown ---------------------------------------------------------------------------------
 
@@ -373,8 +372,7 @@ class Deliveries:
         self._stopped = True
         if self._timer is not None:
             self._timer.cancel()
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)
