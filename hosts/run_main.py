@@ -56,7 +56,7 @@ def run(main: Coroutine[Any, Any, R]) -> R:
         with asyncio.Runner(loop_factory=loop_factory()) as runner, program.listening(runner):
             return runner.run(program.whole(main))
     except asyncio.CancelledError:
-        if program.told:
+        if program.is_signalled:
             raise SystemExit(0) from None
         raise
     finally:
@@ -64,10 +64,10 @@ def run(main: Coroutine[Any, Any, R]) -> R:
 
 
 class _Program:
-    """The state of one `run` call. `told` is whether SIGTERM has arrived."""
+    """The state of one `run` call. `is_signalled` is whether SIGTERM has arrived."""
 
     def __init__(self) -> None:
-        self.told = False
+        self.is_signalled = False
         self._main: asyncio.Task[Any] | None = None
         self._insisting: asyncio.Task[None] | None = None
         self._limit: threading.Timer | None = None
@@ -75,7 +75,7 @@ class _Program:
     async def whole(self, main: Coroutine[Any, Any, R]) -> R:
         """Run `main`, then stop the remaining hosts and tasks."""
         self._main = asyncio.current_task()
-        if self.told:  # SIGTERM arrived before there was a task to cancel
+        if self.is_signalled:  # SIGTERM arrived before there was a task to cancel
             main.close()
             raise asyncio.CancelledError
         try:
@@ -83,7 +83,7 @@ class _Program:
         finally:
             await _stop_hosts()
             await end_tasks(asyncio.all_tasks(), TASKS_S)
-            if self.told:
+            if self.is_signalled:
                 self._end_within(THREADS_S, 0)
 
     # --- SIGTERM ----------------------------------------------------------------------------------
@@ -97,10 +97,10 @@ class _Program:
         loop = runner.get_loop()
 
         def on_signal(number: int, frame: FrameType | None) -> None:
-            if not self.told:
-                self.told = True
+            if not self.is_signalled:
+                self.is_signalled = True
                 self._end_within(_max_wait_s(loop), 1)
-                loop.call_soon_threadsafe(self._on_told)
+                loop.call_soon_threadsafe(self._cancel_main)
 
         before = signal.signal(signal.SIGTERM, on_signal)
         try:
@@ -108,7 +108,7 @@ class _Program:
         finally:
             signal.signal(signal.SIGTERM, before)
 
-    def _on_told(self) -> None:
+    def _cancel_main(self) -> None:
         if self._main is not None and self._main.cancel():
             self._insisting = asyncio.get_running_loop().create_task(self._insist())
 

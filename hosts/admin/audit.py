@@ -26,7 +26,7 @@ orders = logging.getLogger("quorate.admin.orders")
 TRACE: web.AppKey[Trace] = web.AppKey("trace")
 FIELDS: web.RequestKey[dict[str, Any]] = web.RequestKey("fields")
 """The key under which a request stores its parsed body fields."""
-TOLD: Final = (
+LOGGED_FIELDS: Final = (
     *("id", "address", "role", "to", "host", "strategy", "undo"),
     *("class", "name", "method", "text", "key", "ttl", "bytes", "seconds"),
 )
@@ -106,15 +106,15 @@ class Trace:
 class _Into(logging.Handler):
     """Reduces client-caused errors to one line. Other errors are bugs and keep their traceback."""
 
-    def __init__(self, say: Callable[[str], None]) -> None:
+    def __init__(self, write: Callable[[str], None]) -> None:
         super().__init__()
-        self._say = say
+        self._write_line = write
 
     def emit(self, record: logging.LogRecord) -> None:
         error = record.exc_info[1] if record.exc_info else None
         text = record.getMessage()
         if isinstance(error, HttpProcessingError | ConnectionError):
-            self._say(f"{text}: {type(error).__name__}")
+            self._write_line(f"{text}: {type(error).__name__}")
         else:
             log.error(text, exc_info=record.exc_info)
 
@@ -130,7 +130,7 @@ def _what(request: web.Request) -> str:
     """Describe a request by its method, raw path and identifying body fields."""
     fields: dict[str, Any] = request.get(FIELDS) or {}
     path = request.rel_url.raw_path[:TEXT_CHARS_MAX]
-    return " ".join((request.method, path, *target_of(fields, TOLD)))
+    return " ".join((request.method, path, *target_of(fields, LOGGED_FIELDS)))
 
 
 def target_of(fields: Mapping[str, Any], names: Iterable[str]) -> list[str]:

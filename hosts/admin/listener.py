@@ -220,8 +220,8 @@ class Listener:
                 )
         except (OSError, TimeoutError) as error:  # Includes ssl.SSLError.
             self._client_connections.leave(visit)
-            said = str(error) or type(error).__name__
-            self._on_refused(address, f"the connection could not be established: {said}")
+            reason = str(error) or type(error).__name__
+            self._on_refused(address, f"the connection could not be established: {reason}")
         except BaseException:
             self._client_connections.leave(visit)
             raise

@@ -203,10 +203,10 @@ def _not_heeded(request: web.Request, operation: Operation) -> web.Response | No
     """Return a refusal if an unsupported header would change the request's meaning."""
     headers = request.headers
     if coding(request) not in CODINGS:
-        told = plain(
+        refusal = plain(
             415, "UnsupportedMediaType", "the Content-Encoding must be identity, gzip or deflate"
         )
-        return refuse(told, {"Accept-Encoding": "gzip, deflate"})
+        return refuse(refusal, {"Accept-Encoding": "gzip, deflate"})
     if request.method == "PUT" and "Content-Range" in headers:
         return refuse(
             plain(400, "BadRequest", "partial writes are not supported: omit Content-Range")

@@ -92,7 +92,7 @@ class AgentComponents:
             directory=self.directory,
             lease=self.lease,
             calls=self.calls,
-            dead_letters=lambda: [*self.dead_letters.all(), *self.told.dead_letters()],
+            dead_letters=lambda: [*self.dead_letters.all(), *self.durable_messages.dead_letters()],
             anonymous=self.anonymous,
             ownership=self.ownership,
             placement=self.placement,
@@ -193,7 +193,7 @@ class AgentComponents:
         )
         self.timers = Timers(context)
         self.reminders = Reminders(context, this_host)
-        self.told = DurableMessages(context, this_host)
+        self.durable_messages = DurableMessages(context, this_host)
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)
         self.run_index = RunIndex(context.group)

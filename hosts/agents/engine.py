@@ -61,7 +61,7 @@ class AgentEngine:
         self.tenancy = self.parts.lease
         self._watchdog: Watchdog | None = None
         self._beat: Timer | None = None
-        self._look: Timer | None = None
+        self._check_timer: Timer | None = None
         self.tell_blocked: Callable[[Blocked], None] = lambda blocked: None
         self._beats = 0
         self._started = False
@@ -77,7 +77,7 @@ class AgentEngine:
             return
         self._started = True
         label_log_records()
-        self.parts.hosts.look()
+        self.parts.hosts.refresh()
         self.parts.placement.start()
         if isinstance(self._group.clock, SystemClock):  # not in virtual time
             self._watchdog = Watchdog.of(self._context.loop, self.now)
@@ -125,7 +125,7 @@ class AgentEngine:
             parts.terms.sweep()
             parts.streams.sweep()
             parts.reminders.on_beat()
-            parts.told.on_beat()
+            parts.durable_messages.on_beat()
             parts.run_collector.on_beat()
             parts.orphaned_runs.on_beat()
             parts.run_index.on_beat()
@@ -134,8 +134,8 @@ class AgentEngine:
         parts.admissions.on_beat()
         self._on_tick()
         parts.job_outbox.on_beat()
-        parts.minority.look()
-        parts.deadlocks.look(now)
+        parts.minority.check()
+        parts.deadlocks.check(now)
         parts.placement.on_beat()
         parts.states.on_beat(now)
         parts.supervisor.on_beat(now)
@@ -164,9 +164,13 @@ class AgentEngine:
             gone = [lease for lease, ttl_ms, _ in leases if ttl_ms == 0]
             if gone:
                 self._on_leases_gone(gone)
-            if self._look is None and not self._stopped:  # host rows may have been added
-                self._look = self._group.scheduler.call_later(CHECK_S, self._on_check)
-        changes, downs, told = effects.agent_changes, effects.agent_downs, effects.agent_told
+            if self._check_timer is None and not self._stopped:  # host rows may have been added
+                self._check_timer = self._group.scheduler.call_later(CHECK_S, self._on_check)
+        changes, downs, message_keys = (
+            effects.agent_changes,
+            effects.agent_downs,
+            effects.agent_told,
+        )
         if changes:
             for _, record, _ in changes:
                 if record is not None and record.lease and not parts.directory.runs(record):
@@ -178,8 +182,8 @@ class AgentEngine:
             parts.activations.on_changes(changes)
             parts.placement.on_applied(changes)
             parts.reminders.on_applied(changes)
-        if changes or told:
-            parts.told.on_applied(changes, told)
+        if changes or message_keys:
+            parts.durable_messages.on_applied(changes, message_keys)
         parts.run_index.on_applied()
         parts.admissions.on_applied()
         if changes or effects.agent_runs:
@@ -212,12 +216,12 @@ class AgentEngine:
         parts.ownership.on_leases_gone(gone)
 
     def _on_check(self) -> None:
-        self._look = None
+        self._check_timer = None
         self._check_hosts()
 
     def _check_hosts(self) -> None:
         """Reload the host rows, and notify the components if they changed."""
-        if self.parts.hosts.look():
+        if self.parts.hosts.refresh():
             self.parts.directory.wake_all()
             self.parts.placement.on_hosts()
 
@@ -226,14 +230,14 @@ class AgentEngine:
         parts, machine = self.parts, self._group.machine
         parts.run_index.stop()
         parts.directory.on_everything_changed()
-        parts.hosts.look()
+        parts.hosts.refresh()
         parts.lease.on_snapshot_installed()
         parts.activations.on_changes(
             [(name, machine.agent(name), "stopped") for name in list(self.here)]
         )
         parts.placement.on_snapshot_installed()
         parts.reminders.on_snapshot_installed()
-        parts.told.on_snapshot_installed()
+        parts.durable_messages.on_snapshot_installed()
         parts.local_runs.on_snapshot_installed()
         parts.ownership.on_snapshot_installed()
 
@@ -281,7 +285,7 @@ class AgentEngine:
             parts.directory.wake_all()
             parts.minority.on_held()
             parts.reminders.on_held()
-            parts.told.on_held()
+            parts.durable_messages.on_held()
             parts.local_runs.on_held()
             parts.ownership.on_held()
             self._tell_handlers()
@@ -301,7 +305,7 @@ class AgentEngine:
         self._stopped = True
         parts.lease.stop()
         parts.calls.stop(failure)
-        for timer in (self._beat, self._look):
+        for timer in (self._beat, self._check_timer):
             if timer is not None:
                 timer.cancel()
         if self._watchdog is not None:
@@ -309,7 +313,7 @@ class AgentEngine:
         for part in (
             *(
                 parts.reminders,
-                parts.told,
+                parts.durable_messages,
                 parts.local_runs,
                 parts.admissions,
                 parts.run_collector,
@@ -353,7 +357,7 @@ class AgentEngine:
             *(parts.local_runs, parts.run_collector, parts.schedules),
             parts.job_outbox,
             *(parts.orphaned_runs, parts.admissions),
-            *(parts.restarts, parts.ownership, parts.states, parts.told),
+            *(parts.restarts, parts.ownership, parts.states, parts.durable_messages),
         ):
             await part.wait_stopped()
 
@@ -375,7 +379,7 @@ class AgentEngine:
             "state": parts.states.statistics(),
             "placing": parts.placement.statistics(),
             "reminders": parts.reminders.statistics(),
-            "told": parts.told.statistics(),
+            "told": parts.durable_messages.statistics(),
             "runs": parts.local_runs.statistics(),
             "queues": self._queues.statistics(),
             "topics": self._topics.statistics(),

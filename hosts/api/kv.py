@@ -309,7 +309,7 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
     from quorate.core.group import large_values
     from quorate.core.group.kv import record_of
 
-    def look(machine: Machine) -> tuple[Sequence[KvRecord], bool]:
+    def read_page(machine: Machine) -> tuple[Sequence[KvRecord], bool]:
         if request.reverse:
             stop = request.after or None
             found = machine.kv_rows_reverse(request.prefix, "", stop=stop, step=LIST_STEP_RECORDS)
@@ -321,8 +321,8 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
         return rows, more or len(rows) < len(listed)
 
     group = call.host.group
-    page = await group.read(request.level, call.timeout, look)
-    (_, more), rows = await group.large.current(page, lambda page: page[0], call.timeout, look)
+    page = await group.read(request.level, call.timeout, read_page)
+    (_, more), rows = await group.large.current(page, lambda page: page[0], call.timeout, read_page)
     records = [_shown(record_of(row)) for row in rows]
     return Records(records, **cursor(records[-1].key if more else None))
 

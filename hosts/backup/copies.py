@@ -79,19 +79,21 @@ class Copy:
         await shield(self._copied)
         return self.file.stat().st_size
 
-    async def read(self, look: Callable[[Engine], T]) -> T:
-        """Call `look(engine)` in the copy's thread."""
+    async def read(self, reader: Callable[[Engine], T], /) -> T:
+        """Call `reader(engine)` in the copy's thread."""
         await self.ready()
         if self._closed:
             raise Unavailable("the copy was closed while it was being read: retry the backup")
-        return await asyncio.get_running_loop().run_in_executor(self._thread, self._look, look)
+        return await asyncio.get_running_loop().run_in_executor(
+            self._thread, self._read_in_thread, reader
+        )
 
-    def _look(self, look: Callable[[Engine], T]) -> T:
+    def _read_in_thread(self, reader: Callable[[Engine], T]) -> T:
         if self._engine is None:
             self._engine = LmdbEngine(
                 self._folder, tables=self._tables, post=None, format_version=self._format_version
             )
-        return look(self._engine)
+        return reader(self._engine)
 
     async def close(self) -> None:
         """Delete the copy, after waiting for it to be written. Safe to call twice."""

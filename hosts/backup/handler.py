@@ -70,17 +70,17 @@ class _Served:
         self.long = b""
         """The last answer, if it was too long for one message."""
 
-    def look(self, engine: Engine) -> CopiedStates:
+    def open_states(self, engine: Engine) -> CopiedStates:
         if self.states is None:
             self.states = CopiedStates(engine)
         return self.states
 
-    async def piece(self, look: Callable[[CopiedStates], Piece]) -> list[Any] | int:
+    async def piece(self, reader: Callable[[CopiedStates], Piece]) -> list[Any] | int:
         """Return [rows, start of the next chunk], or its encoded length if it must be sent in
         parts.
         """
         self.long = b""
-        found = list(await self.copy.read(lambda engine: look(self.look(engine))))
+        found = list(await self.copy.read(lambda engine: reader(self.open_states(engine))))
         if _size_bytes(found[0]) <= PART_BYTES:
             return found
         self.long = codec.dumps(found)
@@ -176,10 +176,10 @@ class BackupHandler:
             raise Overloaded(f"this host is already taking part in {COPIES_MAX} backups")
         unreachable = await self._catch_up(float(args[1]))
         served = self._served[number] = _Served(await self.copies.stores(f"{number:x}"))
-        self._look_after(number, served)
+        self._restart_idle_timer(number, served)
         return unreachable
 
-    def _look_after(self, number: int, served: _Served) -> None:
+    def _restart_idle_timer(self, number: int, served: _Served) -> None:
         """Restart the timer that deletes an idle copy."""
         if served.timer is not None:
             served.timer.cancel()
@@ -191,7 +191,7 @@ class BackupHandler:
         served = self._served.get(number) if isinstance(number, int) else None
         if served is None or not isinstance(number, int):
             raise Refused("a host no longer has its copy for this backup: retry the backup")
-        self._look_after(number, served)
+        self._restart_idle_timer(number, served)
         return served
 
     async def _about(self, args: list[Any]) -> list[Any] | None:
@@ -201,7 +201,7 @@ class BackupHandler:
                 size_bytes = await served.copy.ready()
         except TimeoutError:
             return None
-        found = await served.copy.read(served.look)
+        found = await served.copy.read(served.open_states)
         used = await served.copy.read(lambda _: {s: found.partitions(s) for s in found.stores})
         return [sorted(found.stores), found.applied, found.actors, size_bytes, used]
 

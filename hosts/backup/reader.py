@@ -62,7 +62,7 @@ class BackupFile:
                     if self._progress is not None:
                         self._progress(at, size_bytes)
                     try:
-                        checked_at = self._look(part, name)
+                        checked_at = self._check_part(part, name)
                     except (TypeError, ValueError, KeyError, IndexError, AttributeError) as error:
                         raise damaged(name, at, f"its content is invalid: {error}") from error
                     if part[0] == "about":
@@ -87,7 +87,7 @@ class BackupFile:
 
     # --- validating the parts ---------------------------------------------------------------------
 
-    def _look(self, part: Part, name: str) -> Part | None:
+    def _check_part(self, part: Part, name: str) -> Part | None:
         kind = part[0]
         if (kind == "about") == bool(self.facts):
             raise ValueError("the 'about' part must come first, and only once")

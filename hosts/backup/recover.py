@@ -86,10 +86,10 @@ def recover(data: str | Path, *, keep_host: str | None = None, revision_above: i
     with _opened(Path(checked_path(data, "data")), keep_host) as survivor:
         plan = plan_for(survivor)
         survivor.log.commit_blocking()  # so that the saved copy has the complete log
-        way_back = _keep_log(survivor.folder)
+        saved_log = _keep_log(survivor.folder)
         go_alone(survivor, plan, Disks(), revision_above)
         overrule(survivor.folder)
-    return replace(plan, way_back=str(way_back))
+    return replace(plan, way_back=str(saved_log))
 
 
 # --- planning -------------------------------------------------------------------------------------

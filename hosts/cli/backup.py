@@ -14,18 +14,18 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError, UsageError
-from quorate.hosts.api.formatting.terminal import say, word
+from quorate.hosts.api.formatting.terminal import echo, word
 from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.info import BackupInfo, size_text
-from quorate.hosts.backup.recover import recover as go_alone
+from quorate.hosts.backup.recover import recover as recover_folder
 from quorate.hosts.backup.recover import survey
 from quorate.hosts.backup.restore import Restored, hosts_of
-from quorate.hosts.backup.restore import restore as make_folders
+from quorate.hosts.backup.restore import restore as restore_folders
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.settings import peer
 
 
-class Meter:
+class ProgressLine:
     """A one-line progress display, shown only if standard error is a terminal."""
 
     def __init__(self, doing: str) -> None:
@@ -62,7 +62,7 @@ async def backup(args: argparse.Namespace, client: AdminClient) -> tuple[Any, st
 
 async def download(client: AdminClient, file: str | Path) -> BackupInfo:
     """Save a backup of the cluster in `file`. Raises `Problem` and the errors of `save`."""
-    meter = Meter("saved")
+    meter = ProgressLine("saved")
     meter(0, 0)  # No data arrives until the cluster has copied its state.
     try:
         async with client.download("POST", "/v1/backup") as (headers, data):
@@ -71,7 +71,7 @@ async def download(client: AdminClient, file: str | Path) -> BackupInfo:
     finally:
         meter.end()
     if info.missing:
-        say(info.warning(), error=True)
+        echo(info.warning(), error=True)
     return info
 
 
@@ -81,9 +81,9 @@ def restore(args: argparse.Namespace) -> int:
         raise ConfigError("pass either --data with a folder for each new host, or --check")
     peers = dict(peer(text) for text in args.peer)
     hosts = () if args.check else hosts_of(args.data, peers)
-    meter = Meter("read")
+    meter = ProgressLine("read")
     try:
-        info = make_folders(
+        info = restore_folders(
             args.file,
             args.data,
             check=args.check,
@@ -95,14 +95,14 @@ def restore(args: argparse.Namespace) -> int:
         meter.end()
     orders = [order_of(host, hosts, info.cluster) for host in hosts]
     if args.json:
-        say(json.dumps({**info.as_dict(), "start": orders}, ensure_ascii=False))
+        echo(json.dumps({**info.as_dict(), "start": orders}, ensure_ascii=False))
         return 0
-    say(info.text())
+    echo(info.text())
     if args.check:
-        say("every part is present and matches its checksum")
+        echo("every part is present and matches its checksum")
     else:
-        say("start each host with its folder (and the secret or certificates of your cluster):")
-        say("\n".join(f"  {order}" for order in orders))
+        echo("start each host with its folder (and the secret or certificates of your cluster):")
+        echo("\n".join(f"  {order}" for order in orders))
     return 0
 
 
@@ -126,22 +126,22 @@ def recover(args: argparse.Namespace) -> int:
             f"host {plan.host} will continue alone, without {', '.join(plan.lost)}, which "
             f"must never be restarted with their current data folders.\n{plan.text()}."
         )
-    done = go_alone(args.data, keep_host=args.keep_host, revision_above=args.revision_above)
+    done = recover_folder(args.data, keep_host=args.keep_host, revision_above=args.revision_above)
     if args.json:
-        say(json.dumps(done.as_dict(), ensure_ascii=False))
+        echo(json.dumps(done.as_dict(), ensure_ascii=False))
         return 0
-    say(f"host {done.host} is a group of one; {done.text()}")
-    say(f"start it as usual. Until then, you can undo this with its previous log, {done.way_back}")
-    say(
+    echo(f"host {done.host} is a group of one; {done.text()}")
+    echo(f"start it as usual. Until then, you can undo this with its previous log, {done.way_back}")
+    echo(
         "other hosts join with empty folders: start them with --join, then run `quorate member add`"
     )
     return 0
 
 
 def _ask(text: str) -> None:
-    say(text, error=True)
+    echo(text, error=True)
     if not sys.stdin.isatty():
         raise UsageError("nothing was changed: pass --yes to confirm")
-    say("Continue? [y/N] ", error=True, end="")
+    echo("Continue? [y/N] ", error=True, end="")
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise UsageError("nothing was changed")

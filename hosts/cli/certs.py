@@ -21,7 +21,7 @@ from quorate.core import platform
 from quorate.core.errors import UsageError
 from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
 from quorate.core.wire.x509 import certificates
-from quorate.hosts.api.formatting.terminal import say, word
+from quorate.hosts.api.formatting.terminal import echo, word
 from quorate.hosts.settings.config import check_host_id
 
 try:
@@ -57,7 +57,7 @@ def run(args: argparse.Namespace) -> int:
         rows = [_save(folder, id_, *pair) for id_, pair in made.items()]
     except OSError as error:
         raise UsageError(f"{error.filename or folder}: {error.strerror}") from error
-    say(json.dumps({"certificates": rows}) if args.json else _told(args.verb, folder, rows))
+    echo(json.dumps({"certificates": rows}) if args.json else _summary(args.verb, folder, rows))
     return 0
 
 
@@ -193,7 +193,7 @@ def _write(path: Path, data: bytes, *, secret: bool) -> None:
         unfinished.unlink(missing_ok=True)
 
 
-def _told(verb: str, folder: Path, rows: list[dict[str, Any]]) -> str:
+def _summary(verb: str, folder: Path, rows: list[dict[str, Any]]) -> str:
     lines: list[str] = []
     for row in rows:
         certificate, key = word(row["certificate"]), word(row["key"])

@@ -18,7 +18,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
-from quorate.hosts.api.formatting.terminal import line, say
+from quorate.hosts.api.formatting.terminal import echo, line
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
 from quorate.hosts.cli.standard_input import open_input, read_lines
@@ -56,7 +56,7 @@ async def talk(args: argparse.Namespace, client: AdminClient) -> int:
                 await _answer(args, client, text.strip(), lines)
         except Problem as problem:
             failed = True
-            say(f"\nno answer: {line(str(problem))}", error=True)
+            echo(f"\nno answer: {line(str(problem))}", error=True)
     return int(failed)
 
 
@@ -77,7 +77,7 @@ async def _start(args: argparse.Namespace, client: AdminClient) -> None:
         await client.ask("POST", "/v1/agents", body=order)
     else:
         if given:
-            say(f"{args.name} already exists, and keeps its model and instructions", error=True)
+            echo(f"{args.name} already exists, and keeps its model and instructions", error=True)
 
 
 async def _answer(
@@ -89,16 +89,16 @@ async def _answer(
         if kind == "end":
             output, usage = data["answer"]
             shown = {"output": output, "usage": usage} if args.json else output
-            say("" if spoke and isinstance(shown, str) else json.dumps(shown, ensure_ascii=False))
+            echo("" if spoke and isinstance(shown, str) else json.dumps(shown, ensure_ascii=False))
             if (reason := data.get("answer_note", "stop")) != "stop":
-                say(f"(the reply was cut off: {reason})", error=True)
+                echo(f"(the reply was cut off: {reason})", error=True)
         elif kind == "taken-back":
-            say("\n(interrupted: the model restarts its reply)", error=True)
+            echo("\n(interrupted: the model restarts its reply)", error=True)
         elif not data:
             await _approve(args.name, client, lines)
         elif not args.json:
             spoke = True
-            say(data.replace("\t", "    "), end="")
+            echo(data.replace("\t", "    "), end="")
 
 
 async def _approve(name: str, client: AdminClient, lines: Iterator[str]) -> None:
@@ -107,7 +107,7 @@ async def _approve(name: str, client: AdminClient, lines: Iterator[str]) -> None
         return (await client.ask("POST", path("agents", name, "call"), body=order))["answer"]
 
     for call_id, tool, given, _ in await call("approvals"):
-        say("\n" + line(f"call {tool} with {json.dumps(given, ensure_ascii=False)}?"), error=True)
+        echo("\n" + line(f"call {tool} with {json.dumps(given, ensure_ascii=False)}?"), error=True)
         typed = (await _typed("[y/N/reason to deny] ", lines)).strip()
         reason = () if typed.lower() in ("y", "yes", "n", "no", "") else (typed,)
         try:
@@ -115,7 +115,7 @@ async def _approve(name: str, client: AdminClient, lines: Iterator[str]) -> None
         except Problem as problem:
             if problem.body.get("status") != 404:
                 raise
-            say("(that call was decided elsewhere, or has expired)", error=True)
+            echo("(that call was decided elsewhere, or has expired)", error=True)
 
 
 async def _typed(prompt: str, lines: Iterator[str]) -> str:
@@ -124,7 +124,7 @@ async def _typed(prompt: str, lines: Iterator[str]) -> str:
     The reader is a daemon thread, so Ctrl-C can end the program.
     """
     if sys.stdin.isatty():
-        say(prompt, error=True, end="")
+        echo(prompt, error=True, end="")
     typed: Future[str] = Future()
     typed.set_running_or_notify_cancel()
 

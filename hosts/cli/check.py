@@ -14,7 +14,7 @@ from quorate.consistency.check.history import History
 from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError
-from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.api.formatting.terminal import echo
 from quorate.hosts.cli.standard_input import open_input, read_lines
 from quorate.hosts.settings.text_files import encoding_of
 from quorate.hosts.settings.value_checks import checked_path
@@ -25,9 +25,9 @@ def run(args: argparse.Namespace) -> int:
     options = _options(args)
     verdict = models.check(args.model, _read(args.history), options)
     if args.json:
-        say(json.dumps(verdict.as_dict(), ensure_ascii=False))
+        echo(json.dumps(verdict.as_dict(), ensure_ascii=False))
     else:
-        say(verdict.text())
+        echo(verdict.text())
     return verdict.exit_code
 
 

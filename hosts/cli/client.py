@@ -269,5 +269,5 @@ def _other_leader(asked: AdminAddress, problem: Problem) -> AdminAddress | None:
 def _of_all(failed: Mapping[AdminAddress, Problem]) -> Problem:
     """Combine the failures of all hosts into one problem, preferring a live host's error type."""
     first = max(failed.values(), key=lambda problem: "status" in problem.body)
-    said = (f"{at}: {why}" if "status" in why.body else str(why) for at, why in failed.items())
-    return first if len(failed) == 1 else Problem({**first.body, "detail": "; ".join(said)})
+    reasons = (f"{at}: {why}" if "status" in why.body else str(why) for at, why in failed.items())
+    return first if len(failed) == 1 else Problem({**first.body, "detail": "; ".join(reasons)})

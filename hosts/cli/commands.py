@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api import table
-from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.api.formatting.terminal import echo
 from quorate.hosts.cli.paths import segment
 from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
 
@@ -188,7 +188,7 @@ def _read_input(fields: list[Field], args: argparse.Namespace) -> None:
             words = ["-"]
         elif is_omitted and has_piped_input():
             # The input may be the script or the loop around this command, so it is left alone.
-            say("quorate: piped input is not read: pass - as a value to read it", error=True)
+            echo("quorate: piped input is not read: pass - as a value to read it", error=True)
         if is_omitted and name == "value":
             words = ["null"]
         if words.count("-") + is_read > 1:

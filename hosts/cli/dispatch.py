@@ -6,7 +6,7 @@ import argparse
 import json
 import os
 
-from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.api.formatting.terminal import echo
 from quorate.hosts.cli import commands
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
@@ -21,7 +21,7 @@ async def run(args: argparse.Namespace) -> int:
     token = args.token or os.environ.get("QUORATE_TOKEN")
     ca = args.ca or os.environ.get("QUORATE_CA")
     if ca == "" and token:
-        say("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)
+        echo("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)
     ca = args.ca or (checked_path(ca, "QUORATE_CA") if ca else None)
     async with AdminClient(address, token, args.timeout, ca) as client:
         if args.command == "chat":
@@ -32,5 +32,5 @@ async def run(args: argparse.Namespace) -> int:
     if isinstance(answer, int):
         return answer
     body, text = answer
-    say(json.dumps(body, ensure_ascii=False) if args.json else text)
+    echo(json.dumps(body, ensure_ascii=False) if args.json else text)
     return 0

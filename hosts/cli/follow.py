@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.terminal import line, say
+from quorate.hosts.api.formatting.terminal import echo, line
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
 
@@ -23,7 +23,7 @@ async def watch_run(args: argparse.Namespace, client: AdminClient) -> int:
             data[k] for k in (("step", "value") if kind == "step" else ("status", "answer"))
         )
         text = f"{name}: {data['error'] or json.dumps(value, ensure_ascii=False)}"
-        say(json.dumps(data, ensure_ascii=False) if args.json else line(text))
+        echo(json.dumps(data, ensure_ascii=False) if args.json else line(text))
     return int(data.get("status") != "done")
 
 
@@ -33,11 +33,11 @@ async def run_output(args: argparse.Namespace, client: AdminClient) -> int:
     target = path("runs", args.id, "pieces")
     async for kind, data in client.follow(target, channel=args.channel or None):
         if args.json:
-            say(json.dumps({"event": kind, "data": data}, ensure_ascii=False))
+            echo(json.dumps({"event": kind, "data": data}, ensure_ascii=False))
         elif kind == "piece":
-            say(json.dumps(data, ensure_ascii=False))
+            echo(json.dumps(data, ensure_ascii=False))
         elif kind == "taken-back":
-            say(f"(a step was retried: discard the last {data['pieces']} values)")
+            echo(f"(a step was retried: discard the last {data['pieces']} values)")
     return int(data.get("status") != "done")
 
 
@@ -51,7 +51,7 @@ async def watch_topic(args: argparse.Namespace, client: AdminClient) -> int:
     async for kind, data in client.follow(where, pattern=args.pattern, after=args.after):
         if kind == "message":
             text = f"{data['subject']}: {json.dumps(data['value'], ensure_ascii=False)}"
-            say(json.dumps(data, ensure_ascii=False) if args.json else line(text))
+            echo(json.dumps(data, ensure_ascii=False) if args.json else line(text))
             seen += 1
         if args.count is not None and seen >= args.count:
             break
@@ -69,14 +69,14 @@ async def watch_keys(args: argparse.Namespace, client: AdminClient) -> int:
     """
 
     def on_break(problem: Problem) -> None:
-        say(f"quorate: {problem}; retrying", error=True)
+        echo(f"quorate: {problem}; retrying", error=True)
 
     seen = 0
     async for kind, data in client.follow(
         "/v1/watch", on_break=on_break, prefix=args.prefix, from_revision=args.from_revision
     ):
         line = json.dumps({"event": kind, **data}, ensure_ascii=False)
-        say(line if args.json else tables.event(kind, data))
+        echo(line if args.json else tables.event(kind, data))
         seen += 1
         if args.count is not None and seen >= args.count:
             break

@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.api.formatting.terminal import echo
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import segment
@@ -37,10 +37,16 @@ def _unknown(why: Problem) -> dict[str, Any]:
         401: "Pass the host's token with --token or $QUORATE_TOKEN.",
         404: "That host runs an older release: try another host, or use `quorate status`.",
     }.get(why.body.get("status", 0), "Start the host, or try another one with --admin.")
-    said = f"The request failed: {why}."
-    told = {"kind": "unknown", "level": "critical", "hosts": (), "text": said, "remedy": remedy}
+    summary = f"The request failed: {why}."
+    finding = {
+        "kind": "unknown",
+        "level": "critical",
+        "hosts": (),
+        "text": summary,
+        "remedy": remedy,
+    }
     text = "No host reported the cluster's health."
-    return {"ok": False, "level": "critical", "text": text, "problems": [told], "hosts": []}
+    return {"ok": False, "level": "critical", "text": text, "problems": [finding], "hosts": []}
 
 
 async def health(args: argparse.Namespace, client: AdminClient) -> int:
@@ -50,9 +56,9 @@ async def health(args: argparse.Namespace, client: AdminClient) -> int:
         if problem.exit_code == 2:
             raise
         body = _unknown(problem)
-    say(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+    echo(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
     if body.get("command_version") and not args.json:
-        say(tables.versions(body))
+        echo(tables.versions(body))
     return LEVELS.index(body["level"])
 
 
@@ -64,7 +70,7 @@ async def ok_to_stop(args: argparse.Namespace, client: AdminClient) -> int:
         try:
             body = await client.ask("GET", f"/v1/members/{segment(args.member)}/ok-to-stop")
             if body["ok"] or time.monotonic() >= until:
-                say(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+                echo(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
                 return 0 if body["ok"] else 1
         except Problem as problem:  # the asked host may be restarting
             status = problem.body.get("status", 0)
@@ -87,5 +93,5 @@ async def status(args: argparse.Namespace, client: AdminClient) -> int:
         found = {host["id"]: host for host in verdict["hosts"]}
         for member in body["members"]:
             member.update(found.get(member["id"], ()))
-    say(json.dumps(body, ensure_ascii=False) if args.json else tables.status(body))
+    echo(json.dumps(body, ensure_ascii=False) if args.json else tables.status(body))
     return 0 if works or args.json else 1

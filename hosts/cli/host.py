@@ -14,7 +14,7 @@ import logging
 import os
 from contextlib import suppress
 
-from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.api.formatting.terminal import echo
 from quorate.hosts.cli import logs
 from quorate.hosts.cli.settings import gather, secret_files
 from quorate.hosts.datadir.permissions import name_open_files
@@ -51,7 +51,7 @@ def _report_ready(host: Host, *, as_json: bool) -> None:
         "pid": os.getpid(),
     }
     if as_json:
-        say(json.dumps(ready))
+        echo(json.dumps(ready))
         return
     admin = f", admin API on {ready['admin']}" if ready["admin"] else ""
-    say(f"host {ready['host']} listens on {ready['listen']}{admin}")
+    echo(f"host {ready['host']} listens on {ready['listen']}{admin}")

@@ -161,12 +161,12 @@ class Exchange:
         try:
             return await beside(work, timeout_s)
         except (OSError, HTTPException, UnicodeError) as error:
-            said = str(error) or type(error).__name__
+            reason = str(error) or type(error).__name__
             if isinstance(error, ssl.SSLCertVerificationError):
-                said += " (pass --ca with the CA file that signed its certificate)"
+                reason += " (pass --ca with the CA file that signed its certificate)"
             elif isinstance(error, ConnectionResetError) and self._url.scheme == "http":
-                said = "the host closed the connection (if it serves HTTPS, use https:// or --ca)"
-            raise unreachable(self.place, said, sent=sent) from error
+                reason = "the host closed the connection (if it serves HTTPS, use https:// or --ca)"
+            raise unreachable(self.place, reason, sent=sent) from error
 
     async def pieces(self, silence_s: float = SILENCE_S) -> AsyncIterator[bytes]:
         """Yield the chunks of the response body as they arrive."""

@@ -41,7 +41,7 @@ class JsonLines(logging.Formatter):
         self._host_id = host_id
 
     def format(self, record: logging.LogRecord) -> str:
-        told: dict[str, Any] = {
+        fields: dict[str, Any] = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
             "logger": record.name,
@@ -49,15 +49,15 @@ class JsonLines(logging.Formatter):
             "message": record.getMessage(),
         }
         if event := getattr(record, "quorate_event", None):
-            told |= {"message": event["text"], "event": event["kind"], **event["about"]}
-        told |= {
+            fields |= {"message": event["text"], "event": event["kind"], **event["about"]}
+        fields |= {
             name: value for name in FIELDS if (value := getattr(record, f"quorate_{name}", ""))
         }
         if record.exc_info:
-            told["exception"] = self.formatException(record.exc_info)
+            fields["exception"] = self.formatException(record.exc_info)
         if record.stack_info:
-            told["stack"] = record.stack_info
-        return line(json.dumps(told, ensure_ascii=False, default=str))
+            fields["stack"] = record.stack_info
+        return line(json.dumps(fields, ensure_ascii=False, default=str))
 
 
 def set_up(host_id: str, level: str, form: str, agents: Iterable[str]) -> None:

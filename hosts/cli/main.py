@@ -16,7 +16,7 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.version import VERSION
 from quorate.hosts.admin.problems import problem as problem_of
 from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.terminal import say
+from quorate.hosts.api.formatting.terminal import echo
 from quorate.hosts.cli import blocking
 from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
@@ -38,7 +38,7 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
     """
     args = parse(sys.argv[1:] if argv is None else argv)
     if args.version:
-        say(f"quorate {VERSION}")
+        echo(f"quorate {VERSION}")
         return 0
     if args.command is None:
         build().print_help()
@@ -107,5 +107,5 @@ def _as_order_about_a_host(args: argparse.Namespace) -> None:
 
 def _complain(args: argparse.Namespace, body: dict[str, Any], code: int) -> int:
     text = json.dumps(body, ensure_ascii=False) if args.json else tables.problem(body)
-    say(text, error=True)
+    echo(text, error=True)
     return code

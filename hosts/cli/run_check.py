@@ -11,7 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from quorate.hosts.api.formatting.terminal import line, say
+from quorate.hosts.api.formatting.terminal import echo, line
 from quorate.hosts.cli.backup import download
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.deploy_check.check import Report, RunCheck
@@ -31,7 +31,7 @@ async def run(args: argparse.Namespace, client: AdminClient) -> int:
             await download(client, file)
         with snapshot_of(file) as snapshot:
             report = await check.of(snapshot)
-    say(json.dumps(asdict(report), ensure_ascii=False) if args.json else _text(report))
+    echo(json.dumps(asdict(report), ensure_ascii=False) if args.json else _text(report))
     return int(bool(report.suspended or (args.strict and report.not_checked)))
 
 

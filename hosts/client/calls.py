@@ -202,9 +202,9 @@ class RemoteCalls:
 
     def _follow(self, telling: asyncio.Future[Any]) -> None:
         self._telling.add(telling)
-        telling.add_done_callback(self._on_told)
+        telling.add_done_callback(self._on_tell_done)
 
-    def _on_told(self, telling: asyncio.Future[Any]) -> None:
+    def _on_tell_done(self, telling: asyncio.Future[Any]) -> None:
         self._telling.discard(telling)
         why = "the client is closed" if telling.cancelled() else telling.exception()
         if why is not None:

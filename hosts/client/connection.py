@@ -117,7 +117,7 @@ class Link:
             exchange = self.send(self.make(name, timeout_s, changes=changes), args)
             try:
                 return await exchange.answer
-            except RemovedFromCluster:  # it had no effect, and `_hear` has left that host
+            except RemovedFromCluster:  # it had no effect, and `_receive_frames` has left that host
                 if self.loop.time() + AGAIN_S >= until or not self._dialler.has_alternatives:
                     raise
                 await asyncio.sleep(AGAIN_S)
@@ -220,9 +220,9 @@ class Link:
 
     async def open(self) -> None:
         """Connect to a host. Raises `ConfigError`, or `NotCommitted` if none answers in time."""
-        found = await self._find(self.loop.time() + self.timeout_s, Unavailable)
-        self._become_connected(found)
-        self.spawn(self._keep(found))
+        connection = await self._find(self.loop.time() + self.timeout_s, Unavailable)
+        self._become_connected(connection)
+        self.spawn(self._keep(connection))
 
     async def _find(self, until: float, patient: type[QuorateError]) -> Connection:
         failures = 0
@@ -234,34 +234,34 @@ class Link:
                 if self.loop.time() + backoff_s(failures, AGAIN_S, AGAIN_MAX_S) >= until:
                     raise
             if self._dialler.refusals.have_lasted(self.loop.time()):
-                for exchange in [one for one in self._open.values() if not one.sent]:
+                for exchange in [call for call in self._open.values() if not call.sent]:
                     exchange.fail(ConfigError(f"{exchange.what} was not sent: {self.trouble}"))
             await asyncio.sleep(backoff_s(failures, AGAIN_S, AGAIN_MAX_S, self.rng.random()))
 
-    def _become_connected(self, found: Connection) -> None:
-        self.connection, self.trouble = found, ""
-        if found.is_new_group:
-            self._change_group(found)
-        self._on_revision(found.revision)
+    def _become_connected(self, connection: Connection) -> None:
+        self.connection, self.trouble = connection, ""
+        if connection.is_new_group:
+            self._change_group(connection)
+        self._on_revision(connection.revision)
         self._connections += 1
-        log.info("connected to host %r at %s", found.host_id, found.address)
+        log.info("connected to host %r at %s", connection.host_id, connection.address)
         self.on_connected()
 
-    def _change_group(self, found: Connection) -> None:
+    def _change_group(self, connection: Connection) -> None:
         """Forget the old group before anything is sent to the new one."""
         log.warning(
             "host %r belongs to a new group: %s. Watches raise Compacted, and leases, locks and "
             "leaderships of this client are lost",
-            *(found.host_id, NEW_GROUP),
+            *(connection.host_id, NEW_GROUP),
         )
         self.group_changes += 1
-        self.revision, self.first_revision = 0, (found.identity or Identity()).first_revision
-        for exchange in [one for one in self._open.values() if one.is_waiting]:
+        self.revision, self.first_revision = 0, (connection.identity or Identity()).first_revision
+        for exchange in [call for call in self._open.values() if call.is_waiting]:
             exchange.break_off(NEW_GROUP)  # it may carry a cursor of the old group
         self.on_new_group()
 
     def _calls_on(self, connection: Connection) -> list[Exchange]:
-        return [self._open[id_] for id_, one in self._sent_on.items() if one is connection]
+        return [self._open[id_] for id_, carrier in self._sent_on.items() if carrier is connection]
 
     async def _keep(self, present: Connection) -> None:
         while True:
@@ -273,7 +273,10 @@ class Link:
 
     async def _use(self, present: Connection) -> Connection | None:
         """Carry calls until the host leaves or is lost. Return a better host, if one was found."""
-        carrying = [self.spawn(self._hear(present)), self.spawn(self._say(present))]
+        carrying = [
+            self.spawn(self._receive_frames(present)),
+            self.spawn(self._send_frames(present)),
+        ]
         watching = [self.spawn(present.leaving.wait()), self.spawn(self._feel(present))]
         if self._prefer_leader:
             watching.insert(0, self.spawn(self._follow_leader(present)))
@@ -317,11 +320,11 @@ class Link:
             if not exchange.changes:
                 exchange.recall()
         self.spawn(self._finish(old, carrying))
-        if changes := [one.over for one in calls if one.changes]:
+        if changes := [call.over for call in calls if call.changes]:
             await asyncio.wait(changes, timeout=ORDER_S)
 
     async def _finish(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
-        if calls := [one.over for one in self._calls_on(old)]:
+        if calls := [call.over for call in self._calls_on(old)]:
             grace_s = old.grace_s + self._dialler.silence_s
             lasting = self._while_it_answers(old) if old.successor else asyncio.sleep(grace_s)
             carrying = [*carrying, self.spawn(asyncio.wait(calls)), self.spawn(lasting)]
@@ -345,7 +348,7 @@ class Link:
     def _on_revision(self, revision: int) -> None:
         self.revision = max(self.revision, revision)
 
-    async def _hear(self, connection: Connection) -> None:
+    async def _receive_frames(self, connection: Connection) -> None:
         connection.on_revision = self._on_revision
         while True:
             reply = await connection.receive()
@@ -357,7 +360,7 @@ class Link:
             if isinstance(error, RemovedFromCluster) and self._dialler.has_alternatives:
                 connection.leaving.set()
 
-    async def _say(self, connection: Connection) -> None:
+    async def _send_frames(self, connection: Connection) -> None:
         while True:
             if connection.notes:
                 await connection.send(connection.notes.popleft())
@@ -413,8 +416,8 @@ class Link:
                 self.fresh_since = sent_at
             if not self._dialler.group and connection.identity is not None:
                 with suppress(Unavailable):  # the host had no group when the client connected
-                    told = identity_of(await self.read("group.identity", PULSE_S, 0))
-                    self._dialler.group = (told or Identity()).group
+                    identity = identity_of(await self.read("group.identity", PULSE_S, 0))
+                    self._dialler.group = (identity or Identity()).group
             cut_off = 0 if connection.serves else cut_off + 1
             if cut_off >= CUT_OFF_PULSES:
                 cut_off = 0

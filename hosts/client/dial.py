@@ -113,13 +113,13 @@ class Identity(NamedTuple):
     went_back: bool = False
 
 
-def identity_of(told: object) -> Identity | None:
+def identity_of(answer: object) -> Identity | None:
     """Return a host's answer, or None if its release has no such call. Raises its other errors."""
-    if isinstance(told, UsageError):
+    if isinstance(answer, UsageError):
         return None
-    if isinstance(told, QuorateError):
-        raise told
-    return Identity(*typed.read(told, tuple[str, int, bool], "the identity of a group"))
+    if isinstance(answer, QuorateError):
+        raise answer
+    return Identity(*typed.read(answer, tuple[str, int, bool], "the identity of a group"))
 
 
 class Connection:
@@ -212,11 +212,13 @@ class Connection:
             return  # behind a proxy or a tunnel, the same addresses may belong to other machines
         self.peers = usable_peers(announced, tls=self.address.tls, local=_is_local(route[2]))
 
-    def on_pulse(self, told: object) -> None:
+    def on_pulse(self, answer: object) -> None:
         """Record the host's answer to a pulse, or raise it if it is an error."""
-        if isinstance(told, QuorateError):
-            raise told
-        self.host_id, self.cluster, self.serves = typed.read(told, tuple[str, str, bool], "a pulse")
+        if isinstance(answer, QuorateError):
+            raise answer
+        self.host_id, self.cluster, self.serves = typed.read(
+            answer, tuple[str, str, bool], "a pulse"
+        )
 
     async def close(self) -> None:
         """Close the connection within `CLOSE_S`, even if the host does not respond."""
@@ -310,10 +312,10 @@ class Dialler:
                     known = {str(one) for one in addresses}
                     addresses += [one for one in found.peers if str(one) not in known]
                 await found.close()
-        said = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
+        reasons = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
         self.refusals.on_no_host(asyncio.get_running_loop().time(), refused=refused and or_cut_off)
         is_wrong = any(isinstance(why, ConfigError) for why in failed.values())
-        raise (ConfigError if is_wrong else NotCommitted)(f"no host can be reached ({said})")
+        raise (ConfigError if is_wrong else NotCommitted)(f"no host can be reached ({reasons})")
 
     async def _resolved(self, failed: dict[Address, Exception]) -> list[Address]:
         found: list[Address] = []
@@ -358,16 +360,18 @@ class Dialler:
     async def _identify(self, found: Connection, revision: int) -> None:
         """Find out whether the host belongs to a new group. Raises `NotCommitted` to skip it."""
         step_s = self.silence_s / 8
-        told = found.identity = identity_of(await found.ask("group.identity", step_s, revision))
-        if told is None:
+        identity = found.identity = identity_of(await found.ask("group.identity", step_s, revision))
+        if identity is None:
             return
-        if self.group and not told.group:
+        if self.group and not identity.group:
             raise NotCommitted("it is not a member of any group yet")
-        found.is_new_group = told.went_back or self.group not in ("", told.group)
+        found.is_new_group = identity.went_back or self.group not in ("", identity.group)
         if found.is_new_group:
             found.on_pulse(await found.ask("pulse", step_s, 0))
             if not found.serves:  # such as a lost host that turns up after a recovery
-                raise NotCommitted(f"it belongs to another group ({told.group}) without a leader")
+                raise NotCommitted(
+                    f"it belongs to another group ({identity.group}) without a leader"
+                )
 
     async def close(self) -> None:
         if self._last is not None:

@@ -238,9 +238,9 @@ class RemoteJobs:
                 return await self._change("jobs.report", left_s, queue, id_, token, how)
             except Unsupported:
                 self._old = self._link.connection
-        verb, said = how
-        if verb == "decline" or (verb == "release" and said):
-            await asyncio.sleep(OLD_HOST_S if verb == "decline" else min(said, OLD_HOST_S))
-            verb, said = "release", None
+        verb, payload = how
+        if verb == "decline" or (verb == "release" and payload):
+            await asyncio.sleep(OLD_HOST_S if verb == "decline" else min(payload, OLD_HOST_S))
+            verb, payload = "release", None
         verb = "done" if verb == "finish" else verb
-        return await self._change("jobs.settle", left_s, queue, id_, token, (verb, said))
+        return await self._change("jobs.settle", left_s, queue, id_, token, (verb, payload))

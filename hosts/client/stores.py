@@ -150,7 +150,7 @@ class RemoteStore(Store):
         *fields, token = await self._call(carry, options, method, args)
         return Receipt._make((*fields, IssuedToken(token)))
 
-    async def _look(self, method: str, options: dict[str, Any], *args: Any) -> Any:
+    async def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Any:
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:
             return self._transport.link.read("store.read", left_s, *call)
 
@@ -174,25 +174,25 @@ class RemoteStore(Store):
         return await self._change("operate", options, key, kind, op, args)
 
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
-        found = await self._look("get", {**options, "default": ()}, key)
+        found = await self._read_remote("get", {**options, "default": ()}, key)
         if found == ():  # no stored value comes back as a tuple
             return default
         what = f"store {self.name!r}, key {key!r}"
         return found if type is None else typed.read(found, type, what)
 
     async def get_entry(self, key: str, **options: Any) -> Entry:
-        return await self._look("get_entry", options, key)
+        return await self._read_remote("get_entry", options, key)
 
     async def siblings(self, key: str, **options: Any) -> list[Any]:
-        return await self._look("siblings", options, key)
+        return await self._read_remote("siblings", options, key)
 
     async def read_crdt(self, key: str, kind: str, among: Among = None, **options: Any) -> Any:
-        return await self._look("read_crdt", options, key, kind, among)
+        return await self._read_remote("read_crdt", options, key, kind, among)
 
     async def _keys_behind(
         self, prefix: str, after: str, limit: int, timeout: float | None
     ) -> list[str]:
-        return await self._look(
+        return await self._read_remote(
             "keys", {"after": after, "limit": limit, "timeout": timeout}, prefix
         )
 

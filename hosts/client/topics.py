@@ -33,17 +33,20 @@ class RemoteTopic(Topic[Any]):
         self.name = check_word(name, "topic")
         self._groups, self._transport, self._kind = groups, groups.transport, kind
         self._options = check_options(name, options)
-        self._told_in = -1
+        self._declared_in = -1
         """The client's `group_changes` when the options arrived: a new group may lack them."""
 
     @property
     def _where(self) -> tuple[str, dict[str, float]]:
-        return self.name, {} if self._told_in == self._transport.group_changes else self._options
+        return (
+            self.name,
+            {} if self._declared_in == self._transport.group_changes else self._options,
+        )
 
     async def _answer(self, asked: Awaitable[Any]) -> Any:
         group_changes = self._transport.group_changes
         answer = await asked
-        self._told_in = group_changes
+        self._declared_in = group_changes
         return answer
 
     async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
@@ -115,7 +118,7 @@ class RemoteTopic(Topic[Any]):
         return (await self._request("topics.purge", timeout))["purged"]
 
     async def delete(self, *, timeout: float | None = None) -> bool:
-        self._told_in = -1
+        self._declared_in = -1
         return (await self._request("topics.delete", timeout))["deleted"]
 
     async def _request(self, operation: str, timeout: float | None) -> Any:

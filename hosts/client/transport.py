@@ -97,9 +97,9 @@ class RemoteTransport:
         return await self.link.change("group.propose", self.seconds(timeout), command)
 
     async def read(
-        self, level: str, timeout: float | None, look: Callable[[Machine, *Ts], T], *args: *Ts
+        self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
-        name = look.__name__
+        name = query.__name__
         try:
             return await self.link.read("group.read", self.seconds(timeout), level, name, args)
         except Unsupported as error:

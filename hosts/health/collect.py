@@ -73,9 +73,13 @@ class Survey:
             found.are_all_drained = bool(rows) and all(row.draining for row in rows)
             found.stalled = await self.stalled.find()
             for _ in range(2):
-                ways = {host: found.way_to(host) for host in found.absent}
+                routes = {host: found.relay_for(host) for host in found.absent}
                 await asyncio.gather(
-                    *(self._ask(found, (by, to), details, round_s) for to, by in ways.items() if by)
+                    *(
+                        self._ask(found, (by, to), details, round_s)
+                        for to, by in routes.items()
+                        if by
+                    )
                 )
             # Without a leader the state may be stale, and an absent host may have the workers.
             if own["ready"] and found.leader and not (found.absent or found.older):
@@ -83,10 +87,10 @@ class Survey:
         return found
 
     async def _ask(
-        self, found: Findings, way: tuple[str, str], details: bool, timeout_s: float
+        self, found: Findings, route: tuple[str, str], details: bool, timeout_s: float
     ) -> None:
-        (by, host), wall = way, self._runtime.clock.wall
-        found.tried.add(way)
+        (by, host), wall = route, self._runtime.clock.wall
+        found.tried.add(route)
         began = wall()
         with suppress(QuorateError, TimeoutError):
             async with asyncio.timeout(timeout_s):

@@ -95,14 +95,14 @@ class Findings:
         """Return the hosts that answered and are connected to `host` in both directions."""
         return [one for one in self.reports if self.reaches(one, host) and self.reaches(host, one)]
 
-    def way_to(self, host: str) -> str | None:
+    def relay_for(self, host: str) -> str | None:
         """Return the next host to ask for the report of `host`: that host, or one connected to
         it.
         """
         own = self.link(self.host, host)
-        ways = [host] if own.get("connected") and own.get("inbound") else []
-        ways += [one for one in self.talks_with(host) if one != self.host]
-        return next((by for by in ways if (by, host) not in self.tried), None)
+        relays = [host] if own.get("connected") and own.get("inbound") else []
+        relays += [one for one in self.talks_with(host) if one != self.host]
+        return next((by for by in relays if (by, host) not in self.tried), None)
 
     def version(self, host: str) -> str | None:
         """Return a member's release: from its report, or as it last announced it."""
@@ -281,7 +281,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems += _of_stalled_work(found.stalled or {})
         problems += _of_queues(found.unserved)
     problems.sort(key=lambda one: KINDS.index(one.kind))
-    told = [one.to_json() for one in problems]
+    as_json = [one.to_json() for one in problems]
     hosts: list[dict[str, Any]] = []
     for host in found.members:
         states = {STATES[one.kind]: 0 for one in problems if host in one.hosts}
@@ -290,10 +290,10 @@ def evaluate(found: Findings) -> dict[str, Any]:
             {"id": host, "states": shown, "lag": found.lag(host), "version": found.version(host)}
         )
     return {
-        "ok": not told,
-        "level": told[0]["level"] if told else "ok",
+        "ok": not as_json,
+        "level": as_json[0]["level"] if as_json else "ok",
         "text": _sentence(_summary(found, problems)),
-        "problems": told,
+        "problems": as_json,
         "host": found.host,
         "hosts": hosts,
         "command_version": found.own.get("command_version"),
@@ -640,7 +640,7 @@ def _span(seconds: float) -> str:
 # The health and the figures come from one survey, so they always agree.
 
 EVENTS_SHOWN: Final = 100
-TOLD_ELSEWHERE: Final = ("members", "links", "events")
+REPORTED_ELSEWHERE: Final = ("members", "links", "events")
 
 
 def overview_of(found: Findings, agent_hosts: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -685,5 +685,5 @@ def _host(found: Findings, member: dict[str, Any], running: dict[str, Any]) -> d
             for peer in found.members
             if peer != host
         },
-        "report": report and {key: report[key] for key in report if key not in TOLD_ELSEWHERE},
+        "report": report and {key: report[key] for key in report if key not in REPORTED_ELSEWHERE},
     }

@@ -95,10 +95,10 @@ class OwnAddress:
         self._settings = settings
         self._file = folder / folders.ADDRESS
         self._listening = settings.listen
-        self._told = ""
+        self._announced = ""
         self._found: str | None = None
         with suppress(OSError, UnicodeDecodeError):
-            self._told = self._file.read_text(encoding="utf-8").strip()
+            self._announced = self._file.read_text(encoding="utf-8").strip()
 
     def on_listening(self, address: str) -> None:
         """Record the listening address, with the port that was actually bound."""
@@ -146,15 +146,15 @@ class OwnAddress:
             return here if alone and is_local(member.address) and member.address != here else None
         if member.address == own:
             self._remember(own)
-        if self._told == own:
+        if self._announced == own:
             return None
         # If the host moves back before this update is confirmed, it must announce again.
         self._remember("")
         return own
 
     def _remember(self, address: str | None) -> None:
-        if address is not None and address != self._told:
-            self._told = address
+        if address is not None and address != self._announced:
+            self._announced = address
             # If the write fails, the address is merely announced again after the next start.
             with suppress(OSError), new_file(self._file) as file:
                 file.write(address.encode() + b"\n")
@@ -187,7 +187,7 @@ class PeerBook:
         self._overridden = settings.dial
         self._call_later = call_later
         self._members: dict[str, str | None] = {}
-        self._told: dict[str, str] = {}
+        self._announced: dict[str, str] = {}
         self._joined = False
         self._timer: Timer | None = None
         self._stopped = False
@@ -217,11 +217,11 @@ class PeerBook:
         if the peer is still unreachable then.
         """
         address = _usable(peer, about.get(ADDRESS))
-        if address is not None and address != self._told.get(peer):
-            self._told[peer] = address
-            self._call_later(0, lambda: self._dial_told(peer, address))
+        if address is not None and address != self._announced.get(peer):
+            self._announced[peer] = address
+            self._call_later(0, lambda: self._dial_announced(peer, address))
 
-    def _dial_told(self, peer: str, address: str) -> None:
+    def _dial_announced(self, peer: str, address: str) -> None:
         if not self._stopped and peer in self._mesh.peers and not self._mesh.is_up(peer):
             self._mesh.add_peer(peer, address)
 
@@ -257,7 +257,7 @@ class PeerBook:
                 peer,
             )
             return
-        self._members[peer] = self._told[peer] = address
+        self._members[peer] = self._announced[peer] = address
         self._mesh.add_peer(peer, address)
 
     def _on_timer(self) -> None:
@@ -274,7 +274,7 @@ class PeerBook:
 
     def _places(self, peer: str) -> list[str]:
         """Return the peer's candidate addresses, the most likely first."""
-        found = (book.get(peer) for book in (self._told, self._members, self._configured))
+        found = (book.get(peer) for book in (self._announced, self._members, self._configured))
         return list(dict.fromkeys(address for address in found if address is not None))
 
     def found(self) -> Mapping[str, str]:
@@ -297,7 +297,7 @@ class PeerBook:
         if not self._stopped:
             for peer in gone - self._members.keys():
                 self._mesh.drop_peer(peer)
-                self._told.pop(peer, None)
+                self._announced.pop(peer, None)
 
     def stop(self) -> None:
         self._stopped = True

@@ -130,7 +130,7 @@ class Bootstrap:
         self._began = clock.monotonic()
         self._timer: Timer | None = None
         self._waits_for = ""
-        self._said = ""
+        self._last_logged = ""
         self._driver: RaftDriver | None = None
         self._mesh: Links | None = None
         self._peers: Mapping[str, str] = {}
@@ -142,7 +142,7 @@ class Bootstrap:
         `peers` has the addresses of all initial hosts, including this one.
         """
         self._driver, self._mesh, self._peers = driver, mesh, peers
-        self._look()
+        self._evaluate()
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -219,7 +219,7 @@ class Bootstrap:
         if self._configuration.members:
             self._offer(peer)
         else:
-            self._look()
+            self._evaluate()
 
     def on_found(self, peers: Mapping[str, str], trouble: str) -> None:
         """Record the result of DNS discovery.
@@ -228,13 +228,13 @@ class Bootstrap:
         """
         self._peers, self._unfound = peers, trouble
 
-    def _look(self) -> None:
+    def _evaluate(self) -> None:
         """Re-evaluate the situation, and create the group if it is time."""
         self.stop()
         if self._configuration.members:
-            if self._said:
+            if self._last_logged:
                 log.warning("host %s has joined its group", self._host_id)
-            self._waits_for = self._said = ""
+            self._waits_for = self._last_logged = ""
             return
         waited_s = self._clock.monotonic() - self._began
         verdict = self._verdict(waited_s)
@@ -242,10 +242,10 @@ class Bootstrap:
             self._found(verdict.folders)
             return
         self._waits_for = verdict.waits_for
-        if waited_s >= REPORT_AFTER_S and self._waits_for != self._said:
-            self._said = self._waits_for
+        if waited_s >= REPORT_AFTER_S and self._waits_for != self._last_logged:
+            self._last_logged = self._waits_for
             log.warning("host %s waits: %s", self._host_id, self._waits_for)
-        self._timer = self._call_later(CHECK_S, self._look)
+        self._timer = self._call_later(CHECK_S, self._evaluate)
 
     def _verdict(self, waited_s: float) -> Verdict:
         if self._settings.join:
@@ -283,7 +283,7 @@ class Bootstrap:
         self._driver.found(configuration, stand=min(self._peers, default="") == self._host_id)
         for member in configuration.members:
             self._offer(member.id)
-        self._look()
+        self._evaluate()
 
     # --- informing the other hosts ----------------------------------------------------------------
 

@@ -25,7 +25,7 @@ async def discover(runtime: Runtime, name: str) -> None:
     try:
         while True:
             if _misses_somebody(runtime):
-                found, trouble = await _look(runtime, resolver, name)
+                found, trouble = await _resolve_peers(runtime, resolver, name)
                 runtime.own_address.on_found(found.pop(runtime.host_id, None))
                 runtime.book.on_found(found)
                 runtime.bootstrap.on_found(runtime.own_address.founders() | found, trouble)
@@ -44,7 +44,9 @@ def _misses_somebody(runtime: Runtime) -> bool:
     return not (members and reached and runtime.own_address.address)
 
 
-async def _look(runtime: Runtime, resolver: Resolver, name: str) -> tuple[dict[str, str], str]:
+async def _resolve_peers(
+    runtime: Runtime, resolver: Resolver, name: str
+) -> tuple[dict[str, str], str]:
     """Return the address of each host by ID, and the reason why some may be missing."""
     try:
         targets = await resolver.resolve(*addresses.parse(name))

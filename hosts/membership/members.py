@@ -23,7 +23,7 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.idempotency import WriteKeywords as Again
+from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
@@ -158,7 +158,7 @@ class Members:
         seconds = CHANGE_TIMEOUT_S if timeout is None else timeout
         return await once.again(attempt, timeout=seconds, request_id=request_id, retry=retry)
 
-    async def promote(self, host_id: str, **change: Unpack[Again]) -> Member:
+    async def promote(self, host_id: str, **change: Unpack[WriteKeywords]) -> Member:
         """Promote a learner to a voter.
 
         Args:
@@ -255,7 +255,7 @@ class Members:
             raise NotFound(f"host {host_id!r} is not a member; members are {known or 'none'}")
         return was
 
-    async def readdress(self, host_id: str, address: str, **change: Unpack[Again]) -> None:
+    async def readdress(self, host_id: str, address: str, **change: Unpack[WriteKeywords]) -> None:
         """Change the address at which peers dial a member.
 
         Working connections stay open. The member overrides this address only if its own address
@@ -276,7 +276,7 @@ class Members:
         wanted = Change("readdress", host_id, address)
         await self._again(lambda left_s: self._change(wanted, left_s), change)
 
-    async def _again(self, attempt: Callable[[float], Awaitable[T]], change: Again) -> T:
+    async def _again(self, attempt: Callable[[float], Awaitable[T]], change: WriteKeywords) -> T:
         if change.get("timeout") is None:
             change["timeout"] = CHANGE_TIMEOUT_S
         return await self._group.once.again(attempt, **change)
@@ -320,7 +320,9 @@ class Members:
                     await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
             await asyncio.sleep(CHECK_S)
 
-    async def replace(self, old: str, new: str, address: str, **change: Unpack[Again]) -> Member:
+    async def replace(
+        self, old: str, new: str, address: str, **change: Unpack[WriteKeywords]
+    ) -> Member:
         """Add a new voter, wait until it has caught up, and then remove an old member.
 
         Args:
@@ -411,10 +413,10 @@ class Members:
             what += f". {address_hint(host_id)}"
         return await self._seen(found, timeout_s, what)
 
-    async def _seen(self, look: Callable[[], T | None], timeout_s: float, what: str) -> T:
+    async def _seen(self, check: Callable[[], T | None], timeout_s: float, what: str) -> T:
         """Wait until a completed change is visible here. A timeout has the outcome "applied"."""
         try:
-            return await self._wait_until(look, timeout_s, what)
+            return await self._wait_until(check, timeout_s, what)
         except Timeout as error:
             raise Unavailable(str(error), outcome="applied") from None
 

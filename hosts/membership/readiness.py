@@ -71,10 +71,10 @@ def _missing_voters(
     away: list[str] = []
     lost: list[str] = []
     for voter in configuration.voters:
-        told = {"folder": folder} if voter == me else about(voter)
-        if told is None:
+        metadata = {"folder": folder} if voter == me else about(voter)
+        if metadata is None:
             away.append(voter)
-        elif not configuration.names(voter, str(told.get("folder", ""))):
+        elif not configuration.names(voter, str(metadata.get("folder", ""))):
             lost.append(voter)
     return away, lost
 

@@ -324,7 +324,7 @@ def look_at(cls: object, base: Base) -> AgentClass:
             )
         streams = inspect.isasyncgenfunction(value)
         durable = value if getattr(value, DURABLE, False) else None
-        said: dict[str, Any] = getattr(value, OPTIONS, {})
+        declared: dict[str, Any] = getattr(value, OPTIONS, {})
         signature = signature_of(value, f"{kind}.{name}", cls)
         if handled_by(value):
             signature = handler_signature(value, f"{kind}.{name}", cls)
@@ -338,17 +338,17 @@ def look_at(cls: object, base: Base) -> AgentClass:
             function,
             bool(getattr(value, SHARED, False)) or durable is not None,
             inspect.iscoroutinefunction(function),
-            said.get("timeout"),
-            said.get("on_cancel"),
+            declared.get("timeout"),
+            declared.get("on_cancel"),
             signature,
             streams,
             durable,
-            Timing(said.get("goal")),
+            Timing(declared.get("goal")),
             tuple(former for former, current in found.renamed.items() if current == name),
             found.kinds,
         )
         found.methods.update(dict.fromkeys(method.former_names, method))
-        if said or streams:
+        if declared or streams:
             found.terms[name] = method
     found.overrides = frozenset(
         name

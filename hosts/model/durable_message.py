@@ -63,9 +63,9 @@ def retry_fields(retry: Retry) -> tuple[int, int, int, str]:
     return retry.tries, int(retry.delay * 1000), int(retry.delay_max * 1000), on
 
 
-def hook_of(key: str, told: DurableMessage) -> str:
+def hook_of(key: str, message: DurableMessage) -> str:
     """Return the `kind` of a stored hook call, or "" for a message. Only the key can be trusted."""
-    return HOOKS.get(told.method, "") if key.split("*")[1].startswith("on_") else ""
+    return HOOKS.get(message.method, "") if key.split("*")[1].startswith("on_") else ""
 
 
 def read_told(data: bytes) -> DurableMessage | None:
@@ -76,8 +76,8 @@ def read_told(data: bytes) -> DurableMessage | None:
 
 def waits(data: bytes) -> bool:
     """Whether a record holds a message that is to be handled."""
-    told = read_told(data)
-    return told is not None and not told.why
+    message = read_told(data)
+    return message is not None and not message.why
 
 
 def key_of(target: str, life: int, epoch: int, number: int) -> str:
@@ -87,9 +87,9 @@ def key_of(target: str, life: int, epoch: int, number: int) -> str:
     return f"{target}*{life:x}*{epoch:016x}{number:010x}"
 
 
-def dead_key(told: DurableMessage, key: str) -> str:
+def dead_key(message: DurableMessage, key: str) -> str:
     """Return the key that lists a dead letter. These keys sort oldest first."""
-    return f"{told.at_ms:012x}*{key}"
+    return f"{message.at_ms:012x}*{key}"
 
 
 def target_of(key: str) -> str:

@@ -230,8 +230,8 @@ def shortened_trace(trace: str, chars_max: int = TRACEBACK_CHARS_MAX) -> str:
         return trace
     start, keep = '  File "', FRAME_END_CHARS
     frames = (
-        one if len(one) <= 3 * keep else f"{one[:keep]} [truncated] {one[-keep:]}"
-        for one in trace.split(start)
+        section if len(section) <= 3 * keep else f"{section[:keep]} [truncated] {section[-keep:]}"
+        for section in trace.split(start)
     )
     return start.join(frames)[-chars_max:]
 
@@ -260,10 +260,10 @@ def _details(error: QuorateError, depth: int) -> dict[str, Any]:
     """Return the classes and attributes of an exception, and the encoded members of a group."""
     details = details_of(error)
     if depth < GROUP_DEPTH_MAX and (members := members_of(error)):
-        parts = [error_parts(one, depth + 1) for one in members]
-        if sum(len(codec.dumps(one)) for one in parts) > MEMBERS_BYTES_MAX:
-            parts = [_abridged(one, MEMBERS_BYTES_MAX // len(parts)) for one in parts]
-        details["members"] = [codec.dumps(one) for one in parts]
+        parts = [error_parts(member, depth + 1) for member in members]
+        if sum(len(codec.dumps(member)) for member in parts) > MEMBERS_BYTES_MAX:
+            parts = [_abridged(member, MEMBERS_BYTES_MAX // len(parts)) for member in parts]
+        details["members"] = [codec.dumps(member) for member in parts]
     return details
 
 
@@ -302,7 +302,9 @@ def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
     members: list[QuorateError] = []
     with suppress(UsageError, TypeError, LookupError):  # malformed: it is not a group then
         if depth < GROUP_DEPTH_MAX:
-            members = [error_of(codec.loads(one), depth + 1) for one in details.get("members", ())]
+            members = [
+                error_of(codec.loads(member), depth + 1) for member in details.get("members", ())
+            ]
     return rebuilt(error, details, members)
 
 

@@ -36,15 +36,15 @@ def in_pieces(
         turn = current_turn.get()
         assert turn is not None
         reads = turn.message.options is not None and STREAM in turn.message.options
-        way = cast(Pieces, turn.message.origin) if reads else None
+        stream = cast(Pieces, turn.message.origin) if reads else None
         count = 0
         async with aclosing(method(agent, *args, **kwargs)) as pieces:
             async for piece in pieces:
                 count += 1
-                if way is not None:
+                if stream is not None:
                     if signature is not None:
                         signature.check_answer(piece)
-                    await way.put(piece, turn)
+                    await stream.put(piece, turn)
         return count
 
     return run

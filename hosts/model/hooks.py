@@ -64,11 +64,11 @@ def options(
         raise UsageError(f'on_cancel={on_cancel!r}: use one of "stop", "finish"')
     if goal is not None and type(goal) is not Goal:
         raise UsageError(f"goal= takes quorate.within(ms=...), not {goal!r:.60}")
-    said = {"timeout": timeout, "on_cancel": on_cancel, "goal": goal}
+    declared = {"timeout": timeout, "on_cancel": on_cancel, "goal": goal}
 
     def mark(method: F) -> F:
         before: dict[str, Any] = getattr(method, OPTIONS, {})
-        now = {name: value for name, value in said.items() if value is not None}
+        now = {name: value for name, value in declared.items() if value is not None}
         setattr(method, OPTIONS, {**before, **now})
         return method
 

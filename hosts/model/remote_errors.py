@@ -317,10 +317,10 @@ def rebuilt(
             parts are ignored.
         members: The rebuilt members, if the exception is a group.
     """
-    attributes, told = decode_attributes(details.get("attributes")), details.get("classes")
-    has_names = type(told) is list
+    attributes, class_names = decode_attributes(details.get("attributes")), details.get("classes")
+    has_names = type(class_names) is list
     if has_names:
-        names = [one for one in cast("list[object]", told) if type(one) is str]
+        names = [one for one in cast("list[object]", class_names) if type(one) is str]
     else:
         names = [error.type] if isinstance(error, AgentError) else []
     kinds = find_classes(names, type(error))

@@ -80,8 +80,8 @@ class Turn:
         """Close the turn and run its `on_closed` callbacks."""
         self.closed = True
         if self.on_closed:
-            told, self.on_closed = self.on_closed, []
-            for callback in told:
+            callbacks, self.on_closed = self.on_closed, []
+            for callback in callbacks:
                 callback()
 
 

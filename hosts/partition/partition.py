@@ -83,14 +83,14 @@ class Partition:
         self,
         host_id: str,
         *,
-        look: Callable[[], Links],
+        read_links: Callable[[], Links],
         clock: Clock,
         scheduler: Scheduler,
         make_future: Callable[[], asyncio.Future[None]],
         settle_s: float = SETTLE_S,
     ) -> None:
         self._host = host_id
-        self._look = look
+        self._read_links = read_links
         self._clock = clock
         self._scheduler = scheduler
         self._view = PartitionView(host_id, settle_s=settle_s, wall=clock.wall())
@@ -230,9 +230,9 @@ class Partition:
         if self._stopped:
             return
         now, wall = self._clock.monotonic(), self._clock.wall()
-        told = self._view.observe(self._look(), now, wall)
-        self._plan(calm=self._view.is_calm and not told and not self.open_reports)
-        for event in told:
+        events = self._view.observe(self._read_links(), now, wall)
+        self._plan(calm=self._view.is_calm and not events and not self.open_reports)
+        for event in events:
             self._counts[event.kind] += 1
             self._events.append(event)
             if event.kind == "healed":
@@ -242,7 +242,7 @@ class Partition:
             for listener in self.listeners:
                 listener(event)
         self._note_positions(now)
-        if self._follow_reports(now) or told:
+        if self._follow_reports(now) or events:
             self._notification.notify()
 
     def _note_positions(self, now: float) -> None:
@@ -325,9 +325,9 @@ class Partition:
                 continue
             kind, highs = seen
             for report in running:
-                self._look_at(report, (store, key), highs, kind)
+                self._examine_key(report, (store, key), highs, kind)
 
-    def _look_at(
+    def _examine_key(
         self, report: Reconciliation, place: tuple[str, str], highs: Vector, kind: str
     ) -> None:
         for peer in report.peers:

@@ -32,7 +32,7 @@ class PartitionStores:
         self._heads: dict[tuple[str, float], int] = {}
         self.partition = Partition(
             host.host_id,
-            look=self._look,
+            read_links=self._read_links,
             clock=host.clock,
             scheduler=cast(Scheduler, host.loop),
             make_future=host.group.own_loop.create_future,
@@ -40,7 +40,7 @@ class PartitionStores:
         self.on_changed = self.partition.on_changed
         self.partition.stores = stores.watcher = self
 
-    def _look(self) -> Links:
+    def _read_links(self) -> Links:
         me, configuration = self._host.host_id, self._host.configuration
         others = [member.id for member in configuration.members if member.id != me]
         return links_of(self._host.mesh.reachability(), others, configuration.voters)
@@ -128,12 +128,12 @@ class PartitionStores:
         if not stores.is_open:
             return {}
         report = stores.replica.knowledge.reports.get(peer)
-        told = {} if report is None else dict(report.vector)
+        reported = {} if report is None else dict(report.vector)
         known = stores.replica.outgoing.peers.get(peer)
         if known is not None:
             for actor, seq in known.acked.items():
-                told[actor] = max(seq, told.get(actor, 0))
-        return told
+                reported[actor] = max(seq, reported.get(actor, 0))
+        return reported
 
     def actors_of(self, hosts: frozenset[str]) -> frozenset[int]:
         stores = self._stores

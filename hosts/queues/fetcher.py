@@ -90,18 +90,23 @@ class JobFetcher:
 
     async def next(self) -> Shown | None:
         """Wait for a job. Return None if this process may not start jobs now."""
-        mine: asyncio.Future[Shown | None] = self._loop.create_future()
+        ticket: asyncio.Future[Shown | None] = self._loop.create_future()
         if not self._waiting:
             self.wake()
-        self._waiting[mine] = slot = self._capacity and asyncio.current_task()
+        self._waiting[ticket] = slot = self._capacity and asyncio.current_task()
         if self._capacity:
             self._capacity.release(slot)
         try:
-            return await mine
+            return await ticket
         except asyncio.CancelledError:
-            self._waiting.pop(mine, None)
-            if mine.done() and not mine.cancelled() and not mine.exception() and mine.result():
-                self._workers.hand_back(self._queue, [mine.result()])
+            self._waiting.pop(ticket, None)
+            if (
+                ticket.done()
+                and not ticket.cancelled()
+                and not ticket.exception()
+                and ticket.result()
+            ):
+                self._workers.hand_back(self._queue, [ticket.result()])
             if not self._waiting:
                 self.wake()
             raise
@@ -219,15 +224,15 @@ class JobFetcher:
 
     def _accept(self, jobs: list[Shown]) -> None:
         """Start offered jobs at once. Their confirmation follows."""
-        coming, token = self._workers.isolation.enter(is_suspect=False), jobs[0]["token"]
+        reservation, token = self._workers.isolation.enter(is_suspect=False), jobs[0]["token"]
         self._terms, self._is_listed = self._terms._replace(revision=token), True
         # Any report causes a request, whose take confirms the whole offer.
         report: Report = jobs[0]["id"], token, "extend", None
         if self._confirming is not None:  # a transaction has finished the job of the last offer
             self._confirming.cancel()
-        self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, coming)
+        self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, reservation)
         self._idle_slots()
-        self._hand_out(jobs, coming, self._loop.time() - self._terms.ttl_ms / 3000)
+        self._hand_out(jobs, reservation, self._loop.time() - self._terms.ttl_ms / 3000)
 
     def _renew_waiter(self) -> None:
         """Change the waiter's ID, so that a late request under the last one releases no offer."""
@@ -271,7 +276,7 @@ class JobFetcher:
             self._confirming.cancel()
             self._confirming = None
         # The jobs are this process's from their take on, so a suspect must wait for them.
-        coming = workers.isolation.enter(is_suspect=False) if take.process else None
+        reservation = workers.isolation.enter(is_suspect=False) if take.process else None
         if (capacity := self._capacity) and count:
             capacity.requested += count
             capacity.blocked.pop(self.wake, None)
@@ -279,8 +284,8 @@ class JobFetcher:
         try:
             jobs = await workers.exchange(self._queue, [report for report, _ in sent], take)
         except BaseException:
-            if coming is not None:
-                coming.leave()
+            if reservation is not None:
+                reservation.leave()
             raise
         finally:
             for _, place in sent:
@@ -289,11 +294,13 @@ class JobFetcher:
                 capacity.requested -= count
                 capacity.wake_next()
         self._is_listed = len(jobs) < count
-        self._hand_out(jobs, coming, sent_at)
+        self._hand_out(jobs, reservation, sent_at)
 
-    def _hand_out(self, jobs: list[Shown], coming: IsolationSlot | None, since: float) -> None:
-        """Wake the workers of ordinary jobs first, so that a suspect sees them but not `coming`."""
-        pairs = list(zip((one for one in self._waiting if not one.done()), jobs, strict=False))
+    def _hand_out(self, jobs: list[Shown], reservation: IsolationSlot | None, since: float) -> None:
+        """Hand out ordinary jobs first, so that a suspect sees them but not `reservation`."""
+        pairs = list(
+            zip((future for future in self._waiting if not future.done()), jobs, strict=False)
+        )
         if self._capacity:  # a put offers jobs without knowing what other queues have delivered
             del pairs[self._capacity.free :]
             for waiter, job in pairs:
@@ -305,9 +312,9 @@ class JobFetcher:
             if not job.get("deaths"):
                 waiter.set_result(job)
         if spare := jobs[len(pairs) :]:
-            self._workers.hand_back(self._queue, spare, coming)
-        elif coming is not None:
-            self._loop.call_soon(coming.leave)
+            self._workers.hand_back(self._queue, spare, reservation)
+        elif reservation is not None:
+            self._loop.call_soon(reservation.leave)
         for waiter, job in pairs:
             if not waiter.done():
                 waiter.set_result(job)

@@ -295,7 +295,7 @@ class Worker:
             work.cancel()
             if attempt.renewing is not None:
                 attempt.renewing.cancel()
-        return how, threads and [one for one in threads if not one.done()]
+        return how, threads and [thread for thread in threads if not thread.done()]
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
@@ -369,14 +369,17 @@ def _stored_classes(names: str, error: BaseException) -> ErrorClasses:
     if not names:
         return Exception
     return tuple(
-        kind for kind in type(error).__mro__ if any(_is_named(kind, one) for one in names.split())
+        kind for kind in type(error).__mro__ if any(_is_named(kind, name) for name in names.split())
     )
 
 
 def _is_named(kind: type, name: str) -> bool:
     if kind.__module__ in SCRIPT_MODULES:
         return name.endswith(f".{kind.__qualname__}")
-    return name in (class_name(kind), *(f"{one}.{kind.__qualname__}" for one in SCRIPT_MODULES))
+    return name in (
+        class_name(kind),
+        *(f"{module}.{kind.__qualname__}" for module in SCRIPT_MODULES),
+    )
 
 
 def _interrupted(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> How:

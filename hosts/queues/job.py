@@ -148,12 +148,14 @@ class Job(Awaitable[Any], Generic[T]):
         self.token, self._taken = token, True
         return self
 
-    async def _settle(self, verb: Verb, said: Any, change: WriteKeywords) -> None:
+    async def _settle(self, verb: Verb, payload: Any, change: WriteKeywords) -> None:
         home = self._home
         if not self._taken:
             raise UsageError(f"job {self.id!r} was not taken here: use queue.take(), or cancel()")
         await home.transport.once.again(
-            lambda left_s: home.jobs.settle(left_s, home.name, self.id, self.token, (verb, said)),
+            lambda left_s: home.jobs.settle(
+                left_s, home.name, self.id, self.token, (verb, payload)
+            ),
             **change,
         )
         home.jobs.workers.on_settled(home.name, self.id, self.token, verb)

@@ -157,13 +157,13 @@ class Jobs:
 
     # --- putting ----------------------------------------------------------------------------------
 
-    async def set_rules(self, left_s: float, queue: str, given: dict[str, Any]) -> None:
+    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
         """Update the given options of the queue."""
         old = self._group.machine.jobs.rules(checks.name(queue))
-        if old.updated(checks.rules(given)) != old:
-            if given.get("key_limit"):
+        if old.updated(checks.rules(rules)) != old:
+            if rules.get("key_limit"):
                 left_s = await self._require_commands(left_s, "key_limit=")
-            await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, given))
+            await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, rules))
 
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
@@ -198,8 +198,10 @@ class Jobs:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
         puts: list[Put] = [((*job, options), how.declared) for job in jobs]
         outcomes = await self._send_puts(left_s, queue, puts)
-        count = min((at for at, one in outcomes.items() if one == "full"), default=len(jobs))
-        return count, [one for one in outcomes.values() if one != "full"]
+        count = min(
+            (at for at, outcome in outcomes.items() if outcome == "full"), default=len(jobs)
+        )
+        return count, [outcome for outcome in outcomes.values() if outcome != "full"]
 
     async def _put_batch(
         self, key: BatchKey, puts: list[Put], left_s: float
@@ -209,9 +211,9 @@ class Jobs:
 
     async def _send_puts(self, left_s: float, queue: str, puts: list[Put]) -> dict[int, NotAdded]:
         jobs, declared, last = [job for job, _ in puts], dict[str, Any](), None
-        for _, given in puts:
-            if given and given is not last:
-                declared, last = declared | unset_options(given, declared), given
+        for _, options in puts:
+            if options and options is not last:
+                declared, last = declared | unset_options(options, declared), options
         self._waits.withdraw_unreachable(queue)
         refused, known = await self._write(
             left_s, lambda by, s: by.put(s, queue, jobs, declared or None)
@@ -219,8 +221,8 @@ class Jobs:
         outcomes: dict[int, NotAdded] = dict.fromkeys(refused, "full")
         for at in known:
             # A later entry may have deleted the job. Awaiting its handle then raises `NotFound`.
-            if found := self._find(queue, jobs[at][0]):
-                outcomes[at] = self._shown(queue, jobs[at][0], *found)
+            if stored := self._find(queue, jobs[at][0]):
+                outcomes[at] = self._shown(queue, jobs[at][0], *stored)
         return outcomes
 
     async def options_for_outbox(self, left_s: float, how: PutOptions) -> Options | None:
@@ -247,9 +249,9 @@ class Jobs:
         """Iterate over those of the jobs that are still running for `taker`."""
         stored, on = self._group.machine.jobs, None
         for id_ in ids:
-            found = stored.get(queue, id_)
-            if found and (row := found[0]).status == "running" and row.taker == taker:
-                job = self._shown(queue, id_, *found)
+            entry = stored.get(queue, id_)
+            if entry and (row := entry[0]).status == "running" and row.taker == taker:
+                job = self._shown(queue, id_, *entry)
                 job["on"] = on = stored.rules(queue).of_stage(row.stage).on if on is None else on
                 yield row, job
 
@@ -338,39 +340,39 @@ class Jobs:
     def _find(self, queue: str, id_: str) -> tuple[JobRow, bytes] | None:
         """Return a job and its value from the local state. A job in the outbox is waiting."""
         machine = self._group.machine
-        found = machine.jobs.get(queue, id_)
-        if found is None and (row := machine.kv_get(outbox_key(queue, id_), OUTBOX)) is not None:
+        stored = machine.jobs.get(queue, id_)
+        if stored is None and (row := machine.kv_get(outbox_key(queue, id_), OUTBOX)) is not None:
             _, data, options = read_job(row)
             return JobRow(0, 0, key=options[3] if options else ""), data
-        return found
+        return stored
 
     async def get(self, left_s: float, queue: str, id_: str) -> Shown:
         """Return a job with a linearizable read. Raises `NotFound`."""
         machine = await self._group.read_point("linearizable", left_s)
-        if (found := self._find(checks.name(queue), checks.job_id(id_))) is None:
+        if (stored := self._find(checks.name(queue), checks.job_id(id_))) is None:
             raise _not_found(queue, id_)
-        on = machine.jobs.rules(queue).of_stage(found[0].stage).on
-        return self._shown(queue, id_, *found) | {"on": on}
+        on = machine.jobs.rules(queue).of_stage(stored[0].stage).on
+        return self._shown(queue, id_, *stored) | {"on": on}
 
     async def ended(self, queue: str, id_: str) -> Shown:
         """Wait until a job is done or dead-lettered, and return it. Raises `NotFound`."""
         group = self._group
         group.check_running()
-        found = self._find(queue, id_)
-        if found is None or found[0].status == "failed":
+        stored = self._find(queue, id_)
+        if stored is None or stored[0].status == "failed":
             what = f"the wait for a job of queue {queue!r}"
             await with_retries(
                 group.lasting, what, lambda: group.read_point("linearizable", CALL_S)
             )
             group.check_running()
-            found = self._find(queue, id_)
-        while found is not None and found[0].status not in ("done", "failed"):
+            stored = self._find(queue, id_)
+        while stored is not None and stored[0].status not in ("done", "failed"):
             await self._waits.end_of(queue, id_)
             group.check_running()
-            found = self._find(queue, id_)
-        if found is None:
+            stored = self._find(queue, id_)
+        if stored is None:
             raise _not_found(queue, id_)
-        return self._shown(queue, id_, *found)
+        return self._shown(queue, id_, *stored)
 
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> None:
         """Requeue a failed job. Raises `NotFound`, `Refused`."""
@@ -413,7 +415,7 @@ class Jobs:
         self, left_s: float, queue: str, status: str, after: str, limit: int
     ) -> tuple[list[Shown], str | None]:
         """Return a page of jobs in ID order, and the cursor of the next page."""
-        queue, found, budget = checks.name(queue), list[Shown](), Budget(limit, PAGE_BYTES)
+        queue, jobs, budget = checks.name(queue), list[Shown](), Budget(limit, PAGE_BYTES)
         checks.listing(status, limit)
         group = self._group
         await group.read_point("linearizable", left_s)
@@ -422,12 +424,12 @@ class Jobs:
                 if status in ("", row.status) and (job := group.machine.jobs.get(queue, after)):
                     shown = self._shown(queue, after, *job)
                     if not budget.take(shown):
-                        return found, found[-1]["id"]
-                    found.append(shown)
-                    if len(found) == limit:
-                        return found, after
+                        return jobs, jobs[-1]["id"]
+                    jobs.append(shown)
+                    if len(jobs) == limit:
+                        return jobs, after
             await asyncio.sleep(0)
-        return found, None
+        return jobs, None
 
     async def describe(self, left_s: float, queue: str) -> dict[str, Any]:
         await self._group.read_point("linearizable", left_s)
@@ -439,13 +441,13 @@ class Jobs:
 
     async def figures(self, limit: int = sys.maxsize) -> dict[str, Any]:
         """Return the figures of the first queues by name, from this host's local state."""
-        found: dict[str, Any] = {}
-        while (count := min(CHECK_QUEUES, limit - len(found))) and (
-            page := self._figures(next(reversed(found), ""), count)
+        by_queue: dict[str, Any] = {}
+        while (count := min(CHECK_QUEUES, limit - len(by_queue))) and (
+            page := self._figures(next(reversed(by_queue), ""), count)
         ):
-            found |= page
+            by_queue |= page
             await asyncio.sleep(0)
-        return found
+        return by_queue
 
     def statistics(self) -> dict[str, Any]:
         if self._gathered is not None:
@@ -476,19 +478,24 @@ def _options(how: PutOptions) -> Options | None:
     return checks.priority(how.priority), delay_ms, expires_ms, key, how.carried
 
 
-def checked_report(id_: str, token: int, verb: Verb, said: Any) -> Report:
+def checked_report(id_: str, token: int, verb: Verb, payload: Any) -> Report:
     """Return a report that cannot invalidate the command that it shares. Raises `UsageError`."""
     if verb in RESULTS:
-        if type(said) is not bytes:
+        if type(payload) is not bytes:
             raise UsageError("the result of a job must be sent as encoded bytes")
-        check_size(said, "the result of a job")
+        check_size(payload, "the result of a job")
     elif verb == "release":
-        said = None if said is None else checks.seconds("delay", said or 0, 0)
+        payload = None if payload is None else checks.seconds("delay", payload or 0, 0)
     elif verb in get_args(Verb):
-        said = None if verb == "extend" else checks.reason(said)
+        payload = None if verb == "extend" else checks.reason(payload)
     else:
         raise UsageError(f"{verb!r:.60} is not something that a worker can report")
-    return checks.job_id(id_), token if type(token) is int and 0 < token < 2**63 else 0, verb, said
+    return (
+        checks.job_id(id_),
+        token if type(token) is int and 0 < token < 2**63 else 0,
+        verb,
+        payload,
+    )
 
 
 def _not_found(queue: str, id_: str) -> NotFound:

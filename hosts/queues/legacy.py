@@ -61,7 +61,7 @@ class JobSnapshot(NamedTuple):
         return f"{self.queue}*{self.id}"
 
 
-def look(machine: Machine, queue: str, id_: str) -> JobSnapshot:
+def read_snapshot(machine: Machine, queue: str, id_: str) -> JobSnapshot:
     return JobSnapshot(queue, id_, machine.jobs.row(queue, id_))
 
 
@@ -171,10 +171,10 @@ class OldWrites(Writes):
         until = now() + left_s
         return lambda: max(0.0, until - now())
 
-    def _look(self, queue: str, id_: str) -> JobSnapshot:
+    def _snapshot(self, queue: str, id_: str) -> JobSnapshot:
         if self._group.machine.log_version >= JOBS_VERSION:
             raise JobsMoved("the group has just switched to its job commands: try again")
-        return look(self._group.machine, queue, id_)
+        return read_snapshot(self._group.machine, queue, id_)
 
     async def _commit(self, command: Command, left: Left) -> bool:
         self._group.check_running()
@@ -188,12 +188,12 @@ class OldWrites(Writes):
     ) -> bool:
         return await self._commit(change(seen, new, value), left)
 
-    async def set_rules(self, left_s: float, queue: str, given: dict[str, Any]) -> None:
+    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
         left = self._deadline(left_s)
         while True:
             machine = self._group.machine
             record, old = machine.kv_get(queue, QUEUES), machine.jobs.rules(queue)
-            if (new := old.updated(given)) == old and record is not None:
+            if (new := old.updated(rules)) == old and record is not None:
                 return
             then = [commands.put(queue, codec.dumps(list(new)), ns=QUEUES)]
             if record is None:
@@ -227,7 +227,7 @@ class OldWrites(Writes):
         while True:
             room = commands.compare(f"{queue}*put", "version", "<", self._puts_max(queue), COUNTS)
             command = change(JobSnapshot(queue, id_), new, data, [room])
-            if await self._commit(command, left) or self._look(queue, id_).row is not None:
+            if await self._commit(command, left) or self._snapshot(queue, id_).row is not None:
                 return True
             if counted(self._group.machine, queue, "put") >= self._puts_max(queue):
                 return False
@@ -253,13 +253,13 @@ class OldWrites(Writes):
         return lost, await self._take(queue, take, left)
 
     async def _report(self, queue: str, report: Report, left: Left) -> bool:
-        (id_, token, verb, said), group, is_fresh = report, self._group, False
+        (id_, token, verb, payload), group, is_fresh = report, self._group, False
         while True:
-            row = (seen := self._look(queue, id_)).row
+            row = (seen := self._snapshot(queue, id_)).row
             if row is not None and row.accepts(token, verb):
                 rules = group.machine.jobs.rules(queue).of_stage(row.stage)
-                new = row.reported(verb, said, rules, group.time.now_ms())
-                if await self._change(seen, new, left, said if verb in RESULTS else None):
+                new = row.reported(verb, payload, rules, group.time.now_ms())
+                if await self._change(seen, new, left, payload if verb in RESULTS else None):
                     return True
             elif not is_fresh:  # it may have been taken through another host
                 await group.read_point("linearizable", left())
@@ -298,7 +298,7 @@ class OldWrites(Writes):
         return ids
 
     async def _claim(self, queue: str, id_: str, take: Take, left: Left) -> bool:
-        if (row := (seen := self._look(queue, id_)).row) is None:
+        if (row := (seen := self._snapshot(queue, id_)).row) is None:
             return False
         is_ready = (row.status, row.due_ms, row.stage) == ("waiting", 0, take.stage)
         if take.id and row.status == "running" and row.is_unconfirmed:
@@ -326,7 +326,7 @@ class OldWrites(Writes):
         return [id_ for id_, is_held in zip(ids, held, strict=True) if is_held]
 
     async def _recover_one(self, queue: str, id_: str, taker: int, left: Left) -> bool:
-        while (row := (seen := self._look(queue, id_)).row) is not None and row.taker == taker:
+        while (row := (seen := self._snapshot(queue, id_)).row) is not None and row.taker == taker:
             if row.status == "running":
                 renewed = row._replace(renewed_ms=self._group.time.now_ms())
                 if await self._change(seen, renewed, left):
@@ -340,7 +340,7 @@ class OldWrites(Writes):
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> str:
         left = self._deadline(left_s)
         await self._group.read_point("linearizable", left_s)
-        while (row := (seen := self._look(queue, id_)).row) is not None:
+        while (row := (seen := self._snapshot(queue, id_)).row) is not None:
             if request_id and row.retried == request_id:
                 return ""
             if row.status != "failed":
@@ -352,7 +352,7 @@ class OldWrites(Writes):
     async def cancel(self, left_s: float, queue: str, id_: str) -> None:
         left = self._deadline(left_s)
         await self._group.read_point("linearizable", left_s)
-        while (seen := self._look(queue, id_)).row is not None and seen.row.status != "done":
+        while (seen := self._snapshot(queue, id_)).row is not None and seen.row.status != "done":
             if await self._change(seen, None, left):
                 return
 
@@ -386,7 +386,7 @@ class OldWrites(Writes):
     async def sweep(self, left_s: float) -> None:
         left, changes = self._deadline(left_s), list[tuple[JobSnapshot, JobRow | None]]()
         for key in self._due(PAGE_ROWS):
-            row = (seen := self._look(*key.split("*")[-2:])).row
+            row = (seen := self._snapshot(*key.split("*")[-2:])).row
             assert row is not None
             changes.append((seen, None if row.status == "done" else row.delayed(0, 0)))
         await _all(self._change(seen, new, left) for seen, new in changes)
@@ -409,7 +409,7 @@ class OldWrites(Writes):
 
     async def expire(self, left_s: float, takes: Sequence[Running]) -> None:
         left, machine, over = self._deadline(left_s), self._group.machine, set(takes)
-        processes = {row.process for take in takes if (row := self._look(*take[:2]).row)} - {0}
+        processes = {row.process for take in takes if (row := self._snapshot(*take[:2]).row)} - {0}
         found = [
             (take, row)
             async for take, row in self._running()

@@ -112,20 +112,22 @@ class Queue(Generic[T]):
     ) -> None:
         self.name = checks.name(name)
         self._transport, self._jobs, self._retry = way, jobs, retry_of(retry)
-        self._stages = [one if isinstance(one, Stage) else Stage(one) for one in stages or ()]
+        self._stages = [
+            stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
+        ]
         self._home = QueueRef(way, jobs, name, type)
-        given: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
+        rules: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
         # `on` and `stages_on` are sent only if they are used: earlier releases refuse them.
         if self._retry is not None:
-            given |= zip(
+            rules |= zip(
                 ("tries", "delay_s", "delay_max_s"), _tries(self._retry) or (), strict=True
             )
-            given["on"] = _on(self._retry) or None
+            rules["on"] = _on(self._retry) or None
         if stages is not None:
-            given["stages"] = [_tries(one.retry) for one in self._stages]
-            stages_on = [_on(one.retry) for one in self._stages]
-            given["stages_on"] = stages_on if any(stages_on) else None
-        self._rules = checks.rules({key: one for key, one in given.items() if one is not None})
+            rules["stages"] = [_tries(stage.retry) for stage in self._stages]
+            stages_on = [_on(stage.retry) for stage in self._stages]
+            rules["stages_on"] = stages_on if any(stages_on) else None
+        self._rules = checks.rules({key: rule for key, rule in rules.items() if rule is not None})
         self._unsaid = self._rules
 
     async def _declare_rules(self, left_s: float) -> float:
@@ -260,8 +262,8 @@ class Queue(Generic[T]):
         put = partial(self._put_many, data, how)
         if delivery and (id_ := await put_in_run(self.name, data, how, change, put)):
             return [
-                RunJob(self._home, {"id": f"{id_}:{at}", "data": one, "key": key})
-                for at, one in enumerate(data)
+                RunJob(self._home, {"id": f"{id_}:{at}", "data": encoded, "key": key})
+                for at, encoded in enumerate(data)
             ]
         return await put(change)
 
@@ -285,8 +287,10 @@ class Queue(Generic[T]):
             while unsent:
                 chunk = unsent[0]
                 left_s = max(0.0, until - now())
-                count, found = put_outcome(await self._jobs.put_many(left_s, self.name, chunk, how))
-                known.update((job["id"], job) for job in found)
+                count, existing = put_outcome(
+                    await self._jobs.put_many(left_s, self.name, chunk, how)
+                )
+                known.update((job["id"], job) for job in existing)
                 added += count
                 unsent[0] = chunk[count:]
                 if unsent[0]:
@@ -409,12 +413,16 @@ class Queue(Generic[T]):
         checks.seconds("grace", 0 if grace is None else grace, 0)
         checks.number("concurrency=", concurrency, WORKERS_MAX)
         stages = self._stages or ([] if fn is None else [Stage(fn, retry=self._retry)])
-        mine = [(at, one) for at, one in enumerate(stages) if fn in (None, one.fn)]
-        if not mine:
+        own_stages = [(at, stage) for at, stage in enumerate(stages) if fn in (None, stage.fn)]
+        if not own_stages:
             raise UsageError(
                 "work() takes a function; for a pipeline, pass one of its stages or nothing"
             )
-        slots = [one for one in mine for _ in range(max(concurrency, one[1].concurrency))]
+        slots = [
+            (at, stage)
+            for at, stage in own_stages
+            for _ in range(max(concurrency, stage.concurrency))
+        ]
         await self._work(slots, Limits(ttl, timeout, grace))
 
     async def _work(self, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
@@ -464,8 +472,8 @@ class Queue(Generic[T]):
 
         async def read(after: str) -> Page[Job[T]]:
             left_s = self._transport.seconds(None)
-            found, last = await self._jobs.page(left_s, self.name, status, after, limit)
-            return Page([Job(self._home, one) for one in found], last)
+            jobs, last = await self._jobs.page(left_s, self.name, status, after, limit)
+            return Page([Job(self._home, shown) for shown in jobs], last)
 
         return Pages(read, after)
 

@@ -57,8 +57,8 @@ class Source(Protocol):
 
 def size_of(report: Report) -> int:
     """Return about how many bytes a report adds to a command."""
-    said = report[3]
-    return 32 + 4 * len(report[0]) + (len(said) if type(said) is bytes else ITEM_BYTES)
+    payload = report[3]
+    return 32 + 4 * len(report[0]) + (len(payload) if type(payload) is bytes else ITEM_BYTES)
 
 
 def put_outcome(answer: int | tuple[int, list[Shown]]) -> tuple[int, list[Shown]]:

@@ -70,13 +70,13 @@ class Waits:
 
     async def end_of(self, queue: str, id_: str) -> None:
         """Wait until a job may have ended, or the host stops."""
-        mine, key = self._group.own_loop.create_future(), (queue, id_)
+        future, key = self._group.own_loop.create_future(), (queue, id_)
         waiting = self._ends.setdefault(key, [])
-        waiting.append(mine)
+        waiting.append(future)
         try:
-            await mine
+            await future
         except asyncio.CancelledError:
-            waiting.remove(mine)
+            waiting.remove(future)
             if not waiting and self._ends.get(key) is waiting:
                 del self._ends[key]
             raise

@@ -65,8 +65,8 @@ class Writes:
         _, _, answer = await group.propose(command, size or len(codec.dumps(command)), left_s)
         return results.raise_for(answer, "a job")
 
-    async def set_rules(self, left_s: float, queue: str, given: dict[str, Any]) -> None:
-        await self._propose(left_s, job_commands.set_rules(queue, given))
+    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
+        await self._propose(left_s, job_commands.set_rules(queue, rules))
 
     async def put(
         self, left_s: float, queue: str, jobs: Sequence[NewJob], declared: dict[str, Any] | None
@@ -94,9 +94,9 @@ class Writes:
         command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take, host)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
         large = {
-            at: said
-            for at, (_, _, verb, said) in enumerate(reports)
-            if verb in RESULTS and said[:_MAGIC_BYTES] == MAGIC
+            at: payload
+            for at, (_, _, verb, payload) in enumerate(reports)
+            if verb in RESULTS and payload[:_MAGIC_BYTES] == MAGIC
         }
         if not large:
             _, lost, taken = await self._propose(left_s, command, size_bytes)
@@ -108,8 +108,8 @@ class Writes:
             if results.failure_code(answer) == "upload_gone":
                 # A repeat would fail too. No job has the token 0, so these reports come too late.
                 rest: list[Report] = [
-                    (one[0], 0, "extend", None) if at in large else one
-                    for at, one in enumerate(reports)
+                    (original[0], 0, "extend", None) if at in large else original
+                    for at, original in enumerate(reports)
                 ]
                 return await self.exchange(left_s, queue, rest, take)
             _, lost, taken = results.raise_for(answer, "a job")

@@ -11,8 +11,8 @@ def connect_topics(runtime: Runtime) -> None:
     topics = runtime.topics
 
     def on_partition(event: PartitionEvent) -> None:
-        told = {"host": runtime.host_id, "peers": list(event.peers), "state": event.status.state}
-        topics.emit("partition.healed" if event.kind == "healed" else "partition.began", told)
+        payload = {"host": runtime.host_id, "peers": list(event.peers), "state": event.status.state}
+        topics.emit("partition.healed" if event.kind == "healed" else "partition.began", payload)
 
     topics.session = runtime.leases.session
     topics.publisher.cluster = lambda: runtime.folder.journal.group

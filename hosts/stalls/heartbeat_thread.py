@@ -59,13 +59,13 @@ class HeartbeatThread:
         self._message = message
         self._max_s = standstill_max_s
         self._thread: threading.Thread | None = None
-        self._told_at = float("-inf")
+        self._updated_at = float("-inf")
         self._stood_s = 0.0
         self._closed = False
 
     def on_standing(self, stood_s: float) -> None:
         """Record that the loop has been stalled for `stood_s`. Called in the watchdog's thread."""
-        self._told_at, self._stood_s = time.monotonic(), stood_s
+        self._updated_at, self._stood_s = time.monotonic(), stood_s
         if self._closed or not BEGIN_S <= stood_s <= self._max_s:
             return
         if self._thread is None or not self._thread.is_alive():
@@ -91,14 +91,14 @@ class HeartbeatThread:
         links = self._open_links()
         await links.start()
         try:
-            while not self._closed and time.monotonic() - self._told_at < REST_S:
+            while not self._closed and time.monotonic() - self._updated_at < REST_S:
                 heard = self._stands() and self._tell(links)
                 await asyncio.sleep(BEAT_S if heard or not self._stands() else BEAT_S / 5)
         finally:
             await links.close()
 
     def _stands(self) -> bool:
-        is_new = time.monotonic() - self._told_at < NOTIFICATION_S
+        is_new = time.monotonic() - self._updated_at < NOTIFICATION_S
         return is_new and BEGIN_S <= self._stood_s <= self._max_s
 
     def _tell(self, links: Links) -> bool:

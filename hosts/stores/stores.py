@@ -56,7 +56,7 @@ class Stores(StoreNotifier):
         self._kv = KV(host.group, NAMESPACE)
         self._open: StoreParts | None = None
         self._beat: Timer | None = None
-        self._look: Timer | None = None
+        self._check_timer: Timer | None = None
         self._leaderless_since: float | None = host.clock.monotonic()
         self._proposing: asyncio.Task[None] | None = None
         self._ring_revision = 0
@@ -121,8 +121,8 @@ class Stores(StoreNotifier):
         """Take the ring and the store definitions from the group's state at once."""
         if self._open is None:
             self.start()
-        if self._look is not None:
-            self._look.cancel()
+        if self._check_timer is not None:
+            self._check_timer.cancel()
         self._catalog_changed = True
         self._check_now()
 
@@ -241,12 +241,12 @@ class Stores(StoreNotifier):
             else:  # perhaps a snapshot
                 self._catalog_changed |= machine.revision != self._applied_revision
             self._applied_revision = machine.revision
-            if self._look is None and not self._stopped:
-                self._look = self._host.loop.call_later(CHECK_S, self._check_now)
+            if self._check_timer is None and not self._stopped:
+                self._check_timer = self._host.loop.call_later(CHECK_S, self._check_now)
 
     def _check_now(self) -> None:
         """Apply changes to the ring record and the store definitions."""
-        self._look = None
+        self._check_timer = None
         stores, machine = self._open, self._host.folder.state.machine
         if stores is None or self._stopped or machine.revision == self._checked_at:
             return
@@ -375,7 +375,7 @@ class Stores(StoreNotifier):
     def be_quiet(self, failure: QuorateError | None) -> None:
         """Stop all background work and sending. Safe to call twice."""
         self._stopped = True
-        for timer in (self._beat, self._look):
+        for timer in (self._beat, self._check_timer):
             if timer is not None:
                 timer.cancel()
         if self._open is not None:

@@ -60,7 +60,7 @@ class Bridge:
                 "thread"
             )
 
-    def look(self, act: Callable[[], T]) -> T:
+    def read_on_loop(self, act: Callable[[], T]) -> T:
         """Call the non-blocking function `act` on the loop, so that it sees a consistent state."""
 
         async def acting() -> T:

@@ -62,7 +62,7 @@ class Handle:
         if name.startswith("_"):
             raise AttributeError(name)
         bridge, facade = self._here()
-        found = bridge.look(lambda: getattr(facade, name))
+        found = bridge.read_on_loop(lambda: getattr(facade, name))
         if inspect.isroutine(found) or isinstance(found, partial):
             return partial(self._call, name)
         return shown(bridge, found, lambda: Handle.__getattr__(self, name))
@@ -72,7 +72,7 @@ class Handle:
             vars(self)[name] = value
         else:
             bridge, facade = self._here()
-            bridge.look(lambda: setattr(facade, name, value))
+            bridge.read_on_loop(lambda: setattr(facade, name, value))
 
     def _call(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
         bridge, facade = self._here()
@@ -182,7 +182,7 @@ class _Awaited(Handle):
 class _Iterated(Handle):
     def __iter__(self) -> Iterator[Any]:
         bridge, facade = self._here()
-        return shown(bridge, bridge.look(lambda: aiter(facade)))
+        return shown(bridge, bridge.read_on_loop(lambda: aiter(facade)))
 
 
 class _Stepped(Handle):
@@ -288,11 +288,11 @@ def methods_of(cls: type) -> dict[str, Callable[..., Any]]:
 def _class_for(cls: type) -> type[Handle]:
     if special := {Followed: _Copy, Budget: _Taken}.get(cls):
         return special
-    ways = {
+    protocols = {
         "__anext__": _Stepped,
         "__aiter__": _Iterated,
         "__await__": _Awaited,
         "__aenter__": _Entered,
     }
-    bases = [base for name, base in ways.items() if hasattr(cls, name)]
+    bases = [base for name, base in protocols.items() if hasattr(cls, name)]
     return type(cls.__name__, (*bases, Handle), {"__doc__": cls.__doc__, **methods_of(cls)})

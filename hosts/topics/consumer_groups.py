@@ -116,8 +116,8 @@ class GroupConsumer(Consumers):
             self.check_soon()
         elif kind == rows.IDLE:
             is_next = next(iter(index.line), self._lease) == self._lease
-            is_in_the_way = not self.asking and self._lease in index.line and len(index.line) > 1
-            if is_next and (self._is_deferring or is_in_the_way):
+            blocks_others = not self.asking and self._lease in index.line and len(index.line) > 1
+            if is_next and (self._is_deferring or blocks_others):
                 self.check_soon()
         elif kind == rows.CLAIM and (claim := index.claims.get(number)):
             is_free = not claim.lease or claim.lease in index.lost
@@ -148,16 +148,16 @@ class GroupConsumer(Consumers):
             self._lease = await self._find_lease()
             await self.background.group.refresh_time(None)  # a backoff starts from the present
         log, index = await self._host.logs.with_group(*self.key)
-        kept = rows.get(self.background.group.machine, self._key)
-        if kept is None and (self.asking or self.first is not None):
+        group_row = rows.get(self.background.group.machine, self._key)
+        if group_row is None and (self.asking or self.first is not None):
             await self._create(log)
             return self.check_soon()
         self.first, self._is_deferring = None, False
         plan = Round()
         self._plan_releases(index, plan)
         finished, ends = self._plan_ends()
-        if kept is not None:
-            self._plan_turn(log, index, kept, plan, is_writing=bool(ends or plan.writes))
+        if group_row is not None:
+            self._plan_turn(log, index, group_row, plan, is_writing=bool(ends or plan.writes))
         if plan.writes or finished:
             self._is_settled = False  # a timer may have started this round
             if await self._commit(plan, ends):
@@ -169,7 +169,7 @@ class GroupConsumer(Consumers):
             return self.check_soon()
         self._is_settled = True
         self.notification.notify()
-        if kept is None and not (self.asking or self.working or self.held):
+        if group_row is None and not (self.asking or self.working or self.held):
             self._retire()
         elif self._has_room(plan) and not self._is_deferring:
             if self._passed < log.last:
@@ -246,17 +246,17 @@ class GroupConsumer(Consumers):
     # --- the line ---------------------------------------------------------------------------------
 
     def _plan_turn(
-        self, log: Log, index: GroupIndex, kept: Any, plan: Round, *, is_writing: bool
+        self, log: Log, index: GroupIndex, group_row: Any, plan: Round, *, is_writing: bool
     ) -> None:
         """Take messages if this process has the turn, and keep its place in the line current."""
         ahead = index.ahead_of(self._lease) if self._uses_line else []
         is_in_line, writes_before = self._lease in index.line, len(plan.writes)
         if self._has_room(plan):
-            if not self._has_work_for(log, index, kept):
+            if not self._has_work_for(log, index, group_row):
                 index.stalled = None
             elif self._has_turn(index, ahead):
                 self._plan_claims(log, index, plan)
-                self._plan_new(log, kept, plan)
+                self._plan_new(log, group_row, plan)
         if not self._uses_line:
             return
         has_acted = len(plan.writes) > writes_before
@@ -298,7 +298,7 @@ class GroupConsumer(Consumers):
 
     # --- taking -----------------------------------------------------------------------------------
 
-    def _has_work_for(self, log: Log, index: GroupIndex, kept: Any) -> bool:
+    def _has_work_for(self, log: Log, index: GroupIndex, group_row: Any) -> bool:
         """Return whether a member could get a message now. If not, arrange to look again."""
         time = self.background.group.time
         if (due_ms := index.advance(time.now_ms())) is not None:
@@ -306,12 +306,12 @@ class GroupConsumer(Consumers):
         if index.has_ready_suspects and self._is_any_suspect_running():
             self.process.apart.on_next_leave(self.check_soon)
             self.check_within(self._suspects_left_s())
-        self._passed = max(kept[2], self._passed, log.floor)
+        self._passed = max(group_row[2], self._passed, log.floor)
         for entry in log.after(self._passed):
             if self._pattern.matches(entry.subject):
                 return True
             self._passed = entry.position
-        return kept[2] < self._missed(log) or any(self._available(index))
+        return group_row[2] < self._missed(log) or any(self._available(index))
 
     def _available(self, index: GroupIndex) -> Iterator[Claim]:
         for claim in index.available(suspects=not self._is_any_suspect_running()):
@@ -398,7 +398,7 @@ class GroupConsumer(Consumers):
     def _missed(self, log: Log) -> int:
         return min(log.floor, rows.get(self.background.group.machine, self._missed_key, 0))
 
-    def _plan_new(self, log: Log, kept: Any, plan: Round) -> None:
+    def _plan_new(self, log: Log, group_row: Any, plan: Round) -> None:
         """Take messages that nobody has had yet."""
         before, passed = len(plan.taken), self._passed
 
@@ -407,7 +407,7 @@ class GroupConsumer(Consumers):
             claim = Claim(position, self._lease, 1)
             plan.writes.append(rows.put(self._claim_key(position), list(claim)))
 
-        if self._has_room(plan) and kept[2] < (missed := self._missed(log)):
+        if self._has_room(plan) and group_row[2] < (missed := self._missed(log)):
             take(missed, None)
         for entry in log.after(passed):
             if not self._has_room(plan):
@@ -416,7 +416,7 @@ class GroupConsumer(Consumers):
             if self._pattern.matches(entry.subject):
                 take(passed, log.row(entry))
         if len(plan.taken) > before:
-            plan.compares.append(rows.still(self._key, kept))
+            plan.compares.append(rows.still(self._key, group_row))
             plan.writes.append(self._at(passed))
 
     def _hand_out(self, plan: Round) -> None:

@@ -78,7 +78,7 @@ class PendingDeclarations:
         self._options: dict[str, float] = {}
         self._classes: dict[str, AgentClass] = {}
         self._events_from = 0
-        self._told: set[type[Any]] = set()
+        self._declared_classes: set[type[Any]] = set()
         self.notification = Advance(background.group.own_loop.create_future)
 
     def options(self, topic: str, options: dict[str, float]) -> None:
@@ -90,11 +90,11 @@ class PendingDeclarations:
 
     def handlers(self, cls: AgentClass) -> None:
         """Publish a class's handlers. A class that never had any costs only a lookup."""
-        if cls.cls in self._told:
+        if cls.cls in self._declared_classes:
             return
         own = _handlers_of(cls, {})
         if own or self._kept(cls):
-            self._told.add(cls.cls)
+            self._declared_classes.add(cls.cls)
             self._classes[cls.kind] = cls
             self._background.soon(self._write)
         if any(key.split("*")[1] == rows.OWN_TOPIC for key in own):

@@ -39,7 +39,7 @@ DEFAULTS: Final = store_options.Defaults()
 PLAIN_OPTIONS: Final = frozenset(("consistency", "session", "timeout"))
 PLAIN_LEVELS: Final = ("strong", "eventual")
 _PLAIN: Final = UpdateRequest("strong", 0.0)[2:]
-_new_wanted: Final = maker(UpdateRequest)
+_new_request: Final = maker(UpdateRequest)
 BATCH: Final = BatchLimits(items_max=rows.SLOTS, bytes_max=64 * 1024, spread_max_s=0.01)
 Draft = tuple[str, bytes, tracing.Carried]
 """(subject, encoded value, trace context)"""
@@ -134,28 +134,28 @@ class Publisher:
             and PLAIN_OPTIONS.issuperset(options)
             and options.get("session") is None
         ):
-            wanted = _new_wanted((level, store.core.plane.until(options.get("timeout")), *_PLAIN))
+            request = _new_request((level, store.core.plane.until(options.get("timeout")), *_PLAIN))
         else:
-            wanted = await self._wanted(topic, options)
+            request = await self._parse_options(topic, options)
         self.total += 1
         turn = self._open_turn()
         if turn is not None:
-            return self._with_commit(turn, self._row(topic, draft), wanted)
-        if wanted.session is not None and needs_check(store.core.plane, wanted.session):
-            await check_session(store.core.plane, wanted.session, wanted.until)
+            return self._with_commit(turn, self._row(topic, draft), request)
+        if request.session is not None and needs_check(store.core.plane, request.session):
+            await check_session(store.core.plane, request.session, request.until)
         if not self._may_pack:
             self._may_pack = self._background.may_pack
         # A message that is not durable never waits, so batching would only delay it.
-        alone = wanted.retry is not None or not wanted.durable or not self._may_pack
+        alone = request.retry is not None or not request.durable or not self._may_pack
         if alone and not self._batcher.is_waiting(topic):
-            return await self._write(topic, [draft], wanted)
+            return await self._write(topic, [draft], request)
         size_bytes = BATCH.bytes_max + 1 if alone else len(draft[1])
         if draft[2]:
             size_bytes += sum(map(len, draft[2].get("v", {}).values()))
-        shared = wanted.level, wanted[2:]  # all options except the deadline
-        return await self._batcher.add(topic, (draft, wanted), size_bytes, wanted.until, shared)
+        shared = request.level, request[2:]  # all options except the deadline
+        return await self._batcher.add(topic, (draft, request), size_bytes, request.until, shared)
 
-    async def _wanted(self, topic: str, options: Any) -> UpdateRequest:
+    async def _parse_options(self, topic: str, options: Any) -> UpdateRequest:
         store = self._store
         plane = store.core.plane
         if options:
@@ -185,53 +185,53 @@ class Publisher:
         drafts, request = [draft for draft, _ in calls], calls[0][1]._replace(until=until)
         return _receipts(await self._write(topic, drafts, request), len(drafts))
 
-    async def _write(self, topic: str, drafts: list[Draft], wanted: UpdateRequest) -> Receipt:
+    async def _write(self, topic: str, drafts: list[Draft], request: UpdateRequest) -> Receipt:
         """Write messages together, and return the receipt of the first."""
-        write = self._strongly if wanted.level == "strong" else self._here
+        write = self._strongly if request.level == "strong" else self._here
         if len(drafts) > 1:
-            return await write(self._pack(topic, drafts), wanted)
+            return await write(self._pack(topic, drafts), request)
         row, plane = self._row(topic, drafts[0]), self._store.core.plane
-        if wanted.retry is None:
-            return await write(row, wanted)
-        id_ = wanted.request_id or row.id
-        if not wanted.request_id:
+        if request.retry is None:
+            return await write(row, request)
+        id_ = request.request_id or row.id
+        if not request.request_id:
             self._group.once.tracker.track(id_)
 
         def attempt(left_s: float) -> Awaitable[Receipt]:
-            return self._once(row._replace(id=id_), wanted._replace(request_id=id_))
+            return self._once(row._replace(id=id_), request._replace(request_id=id_))
 
         return await self._group.once.again(
-            attempt, timeout=plane.left(wanted.until), request_id=id_, retry=wanted.retry
+            attempt, timeout=plane.left(request.until), request_id=id_, retry=request.retry
         )
 
-    async def _once(self, row: Row, wanted: UpdateRequest) -> Receipt:
+    async def _once(self, row: Row, request: UpdateRequest) -> Receipt:
         """Publish under a request ID, which an earlier call may have used at the other level."""
         store = self._store
-        if self._group.once.is_done(_thing_of(row), wanted.request_id):
+        if self._group.once.is_done(_thing_of(row), request.request_id):
             again = UpdateRequest(
-                "strong", wanted.until, wanted.session, request_id=wanted.request_id
+                "strong", request.until, request.session, request_id=request.request_id
             )
-            return (await self._strongly(row, again))._replace(asked=wanted.level)
-        if wanted.level != "strong":
-            return await self._here(row, wanted)
-        if store.writes.made_locally(row.topic, wanted.request_id):
-            return await self._when_placed(row, wanted)
-        return await self._strongly(row, wanted)
+            return (await self._strongly(row, again))._replace(asked=request.level)
+        if request.level != "strong":
+            return await self._here(row, request)
+        if store.writes.made_locally(row.topic, request.request_id):
+            return await self._when_placed(row, request)
+        return await self._strongly(row, request)
 
-    async def _when_placed(self, row: Row, wanted: UpdateRequest) -> Receipt:
+    async def _when_placed(self, row: Row, request: UpdateRequest) -> Receipt:
         """Wait until a message that was published without the group has its position in it."""
         core, group = self._store.core, self._group
         plane = core.plane
-        store_options.refuse_local_options(core.what(row.topic), wanted)
-        first = await self._here(row, wanted)
-        if not await plane.notification.until(partial(self._early.is_placed, row), wanted.until):
+        store_options.refuse_local_options(core.what(row.topic), request)
+        first = await self._here(row, request)
+        if not await plane.notification.until(partial(self._early.is_placed, row), request.until):
             raise OutcomeUnknown(
                 f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
                 "level and had not reached a majority by the deadline; retry with the same ID"
             )
         index = plane.strong.applied_index
-        if wanted.session is not None:
-            wanted.session.saw({}, index, 0)
+        if request.session is not None:
+            request.session.saw({}, index, 0)
         held, past = plane.context.strong_holders(index), Past({}, index, 0)
         return Receipt(
             *("strong", "strong", first.version, group.term, index, held),
@@ -249,9 +249,9 @@ class Publisher:
         theirs: Publisher = holder.host.services.topics.publisher
         return turn if not holder.anonymous and theirs.cluster() == self.cluster() else None
 
-    def _with_commit(self, turn: Turn, row: Row, wanted: UpdateRequest) -> Any:
+    def _with_commit(self, turn: Turn, row: Row, request: UpdateRequest) -> Any:
         holder: Any = turn.activation
-        if wanted.request_id:
+        if request.request_id:
             raise UsageError(
                 f"topic {row.topic!r}: publish() takes no request ID in a turn, because the "
                 "message is committed with the turn; pass request_id= to the call of the agent"
@@ -263,33 +263,33 @@ class Publisher:
         buffer.tell(rows.key_of(rows.MESSAGE, row.topic, row.id), data, rows.NAMESPACE)
         return buffer.receipt
 
-    async def _here(self, row: Stored, wanted: UpdateRequest) -> Receipt:
+    async def _here(self, row: Stored, request: UpdateRequest) -> Receipt:
         writes = self._store.writes
-        await wait_for_actor(self._store.core.plane, wanted.until)
-        if wanted.session is not None:
-            await writes.caught_up(row.topic, wanted.session.past, wanted.until)
-        receipt = await writes.make_here(row.topic, partial(self._early.put, row), wanted)
+        await wait_for_actor(self._store.core.plane, request.until)
+        if request.session is not None:
+            await writes.caught_up(row.topic, request.session.past, request.until)
+        receipt = await writes.make_here(row.topic, partial(self._early.put, row), request)
         if isinstance(row, Row):
             return receipt
         actor, last, stamp = receipt.version
         return receipt._replace(version=Version(actor, last + 1 - len(row.subjects), stamp))
 
-    async def _strongly(self, row: Stored, wanted: UpdateRequest) -> Receipt:
+    async def _strongly(self, row: Stored, request: UpdateRequest) -> Receipt:
         core, group = self._store.core, self._group
         plane = core.plane
-        store_options.refuse_local_options(core.what(row.topic), wanted)
+        store_options.refuse_local_options(core.what(row.topic), request)
         core.refuse_without_majority(row.topic)
-        await self._declared.wait(wanted.until)
+        await self._declared.wait(request.until)
         sent = (row.put(self._background.unique()), size_of(row))
-        left_s = plane.left(wanted.until)
-        if wanted.request_id:
+        left_s = plane.left(request.until)
+        if request.request_id:
             thing = _thing_of(row)
-            index, term, answer = await group.once.propose(thing, *sent, left_s, wanted.request_id)
+            index, term, answer = await group.once.propose(thing, *sent, left_s, request.request_id)
         else:
             index, term, answer = await group.propose(*sent, left_s)
         results.raise_for(answer, core.what(row.topic))
-        if wanted.session is not None:
-            wanted.session.saw({}, index, 0)
+        if request.session is not None:
+            request.session.saw({}, index, 0)
         version = Version(GROUP, answer[0] * rows.SLOTS, 0)
         held, past = plane.context.strong_holders(index), Past({}, index, 0)
         return Receipt(

@@ -120,7 +120,7 @@ class DelegatedShare(GroupConsumer):
         self._taken: list[tuple[int, bytes | None]] = []
         self._suspect: tuple[int, int] | None = None
         self._is_dry_run = self._has_work = False
-        self._look_at = math.inf
+        self._check_at = math.inf
         self._changed = asyncio.Event()
         retry = _retry_of(state.get("policy", policy_of(attempts.RETRY)))
         count = min(state.get("asking", 0), ROUND_MESSAGES)
@@ -135,7 +135,7 @@ class DelegatedShare(GroupConsumer):
         self._changed.set()
 
     def check_within(self, seconds: float) -> None:
-        self._look_at = min(self._look_at, self._now() + seconds + TIMER_SLACK_S)
+        self._check_at = min(self._check_at, self._now() + seconds + TIMER_SLACK_S)
 
     @property
     def _is_taking(self) -> bool:
@@ -155,11 +155,11 @@ class DelegatedShare(GroupConsumer):
         """Return True as soon as a round would write something, or False after `seconds`."""
         self._is_dry_run, until = True, self._now() + seconds
         while True:
-            self._look_at = math.inf
+            self._check_at = math.inf
             await self._settle()
             if self._has_work or self._now() >= until:
                 return self._has_work
-            while self._is_settled and (left_s := min(until, self._look_at) - self._now()) > 0:
+            while self._is_settled and (left_s := min(until, self._check_at) - self._now()) > 0:
                 self._changed.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(left_s):

@@ -61,7 +61,7 @@ class Router:
         """kind -> name -> life, as far as they were read."""
         self._read_to: str | None = ""
         """The last agent name that was read, or None once all were read."""
-        self._told = Counter[str]()
+        self._sent_counts = Counter[str]()
         self._behind: set[str] = set()
         self._starting = asyncio.Semaphore(STARTS_AT_ONCE)
 
@@ -146,11 +146,11 @@ class Router:
                     yield after, []
                     continue
                 again = (handler.tries, handler.delay_ms, handler.delay_max_ms)
-                told = DurableMessage(
+                message = DurableMessage(
                     self._background.now_ms(), row.host, "", 0, method, body, None, *again
                 )
-                told = told._replace(carried=row.carried, on=handler.on)
-                writes = self._tell(f"{name}*t{rows.id_of(topic)}*", told, entry, log)
+                message = message._replace(carried=row.carried, on=handler.on)
+                writes = self._tell(f"{name}*t{rows.id_of(topic)}*", message, entry, log)
                 if handler.agent:
                     writes.append(rows.put(rows.key_of(rows.WANTED, name), handler.kind))
                 yield after, writes
@@ -173,20 +173,20 @@ class Router:
                     found.setdefault((name, handler.method), handler)
         return found
 
-    def _tell(self, line: str, told: DurableMessage, entry: Entry, log: Log) -> list[Command]:
-        key = f"{line}{entry.position:016x}{rows.id_of(told.method)}"
+    def _tell(self, line: str, message: DurableMessage, entry: Entry, log: Log) -> list[Command]:
+        key = f"{line}{entry.position:016x}{rows.id_of(message.method)}"
         writes: list[Command] = []
         if self._is_behind(line, log.floor):
-            told = told._replace(why=f"it is {BEHIND_MESSAGES_MAX} messages behind its topic")
-            writes.append(commands.put(dead_key(told, key), codec.dumps([0, b""]), ns=DEAD))
-        return [*writes, commands.put(key, codec.dumps([0, told.encode()]), ns=TOLD)]
+            message = message._replace(why=f"it is {BEHIND_MESSAGES_MAX} messages behind its topic")
+            writes.append(commands.put(dead_key(message, key), codec.dumps([0, b""]), ns=DEAD))
+        return [*writes, commands.put(key, codec.dumps([0, message.encode()]), ns=TOLD)]
 
     def _is_behind(self, line: str, floor: int) -> bool:
         """Return whether an agent's queue is too far behind. The scan runs only periodically."""
-        if len(self._told) >= LINES_KNOWN_MAX:
-            self._told.clear()
-        self._told[line] += 1
-        if not self._told[line] % CHECK_EVERY and line not in self._behind:
+        if len(self._sent_counts) >= LINES_KNOWN_MAX:
+            self._sent_counts.clear()
+        self._sent_counts[line] += 1
+        if not self._sent_counts[line] % CHECK_EVERY and line not in self._behind:
             kept = f"{line}{floor + 1:016x}"
             older = takewhile(lambda one: one.key < kept, self._group.machine.kv_rows(line, TOLD))
             waiting = (one for one in older if waits(one.value))
@@ -197,7 +197,7 @@ class Router:
 
     async def _count_again(self, line: str) -> None:
         self._behind.discard(line)
-        self._told[line] = CHECK_EVERY - 1
+        self._sent_counts[line] = CHECK_EVERY - 1
 
     async def _bring_up(self, name: str) -> None:
         """Keep an agent started for as long as messages wait for it, even if it stops meanwhile."""

@@ -61,8 +61,8 @@ class OwnEvents:
         text = f"topic {row.topic!r}: message {row.id} ({row.subject!r}) was dead-lettered: {why}"
         self._background.context.on_problem(text)
         if row.topic != OWN_TOPIC:  # avoid a feedback loop
-            told = {"topic": row.topic, "subject": row.subject, "id": row.id, "why": why}
-            self.emit("topics.failed", told)
+            payload = {"topic": row.topic, "subject": row.subject, "id": row.id, "why": why}
+            self.emit("topics.failed", payload)
 
     async def _send(self) -> None:
         while self._waiting:
@@ -74,7 +74,7 @@ class OwnEvents:
 
     # --- events of the Raft group -----------------------------------------------------------------
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Start or stop publishing after a leader change, a snapshot or the first listener."""
         self._caught_up = False
         self.active = self._group.leads and bool(rows.get(self._group.machine, AGENT_EVENTS))
@@ -108,12 +108,12 @@ class OwnEvents:
             counts[event.revision] += 1
             after = [event.revision, counts[event.revision]]
             if event.kind in SUBJECTS and after > mark:
-                told: dict[str, Any] = {"name": event.key, "epoch": event.version}
+                payload: dict[str, Any] = {"name": event.key, "epoch": event.version}
                 if event.value:
-                    told["host"] = codec.decode_value(event.value)
+                    payload["host"] = codec.decode_value(event.value)
                 else:
-                    told["reason"] = event.info.decode()
-                yield after, [self._row(SUBJECTS[event.kind], **told)]
+                    payload["reason"] = event.info.decode()
+                yield after, [self._row(SUBJECTS[event.kind], **payload)]
 
     async def _tell_of_hosts(self) -> None:
         if not self.active:
@@ -133,5 +133,5 @@ class OwnEvents:
             "hosts.up": [host for host in were_down if host in members and host not in down],
             "hosts.left": [host for host in were if host not in members],
         }
-        told = [self._row(subject, host=host) for subject in changes for host in changes[subject]]
-        await self._background.advance(HOST_EVENTS, mark, [(now, [*told])])
+        events = [self._row(subject, host=host) for subject in changes for host in changes[subject]]
+        await self._background.advance(HOST_EVENTS, mark, [(now, [*events])])

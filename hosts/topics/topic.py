@@ -38,11 +38,11 @@ def check_options(name: str, options: dict[str, float | None]) -> dict[str, floa
     for option, value in given.items():
         if option not in rows.KEPT:
             raise UsageError(f"topic {name!r}: there is no option {option!r}")
-        said = f"topic {name!r}: {option}={value!r:.60}"
+        text = f"topic {name!r}: {option}={value!r:.60}"
         if type(value) not in (int, float) or not value > 0:
-            raise UsageError(f"{said} is not a positive number")
+            raise UsageError(f"{text} is not a positive number")
         if value > rows.KEPT_MOST[option]:
-            raise LimitExceeded(f"{said}; the limit is {rows.KEPT_MOST[option]}")
+            raise LimitExceeded(f"{text}; the limit is {rows.KEPT_MOST[option]}")
     return given
 
 

@@ -172,7 +172,7 @@ class Topics:
                     log.on_message(revision, key, value)
         if self._group.leads:
             for topic in grown:
-                self._look_after(topic)
+                self._maintain(topic)
 
     def _on_lease_gone(self, lease: int) -> None:
         for key, index in self.logs.groups.items():
@@ -200,7 +200,7 @@ class Topics:
             for share in self._shares_of((name, rest[0])):
                 share.on_forgotten()
         elif kind == rows.EVENTS and not self.events.active:
-            self.events.look()
+            self.events.check()
         elif kind == rows.OPTION and self._group.leads:
             self._retention.check_later(name)
         elif kind == rows.WANTED and value and self._group.leads:
@@ -210,13 +210,13 @@ class Topics:
         own = [self._shares[key]] if key in self._shares else []
         return [*own, *self._delegated.open.get(key, ())]
 
-    def _look_after(self, topic: str) -> None:
+    def _maintain(self, topic: str) -> None:
         self._router.on_message(topic)
         self._retention.check_later(topic)
 
     def on_leader(self) -> None:
         self._router.forget()
-        self.events.look()
+        self.events.check()
         if self._group.leads:
             self.background.soon(self._resume_leading)
 
@@ -226,7 +226,7 @@ class Topics:
             page := list(islice(rows.topics_of(self._group.machine, after), PAGE_TOPICS))
         ):
             for topic in page:
-                self._look_after(topic)
+                self._maintain(topic)
             after = page[-1]
             await asyncio.sleep(0)
         async for key, _ in rows.scan(self._group, rows.WANTED):

@@ -181,7 +181,7 @@ class UnsequencedMessages:
         elif name == self._background.run:
             self._background.within(GATHER_S, self._place, name)
         else:
-            self._background.within(STRANDED_S, self._look_after, name)
+            self._background.within(STRANDED_S, self._maintain, name)
 
     def on_placed(self, name: str) -> None:
         """Handle further messages of a strand that have got their positions."""
@@ -204,7 +204,7 @@ class UnsequencedMessages:
 
     # --- into the group ---------------------------------------------------------------------------
 
-    async def _look_after(self, name: str) -> None:
+    async def _maintain(self, name: str) -> None:
         strand = self.strands.get(name)
         if strand is not None:
             if strand.placed == strand.placed_before:

@@ -129,11 +129,11 @@ async def keep_dead(
     call: Call,
     id_: str,
     name: str,
-    told: tuple[str, bytes, str | None, tuple[int, int, int, str]],
+    message: tuple[str, bytes, str | None, tuple[int, int, int, str]],
     why: str,
     request_id: str,
 ) -> None:
-    method, body, level, (tries, delay_ms, max_ms, on) = told
+    method, body, level, (tries, delay_ms, max_ms, on) = message
     given = {"consistency": level, "request_id": request_id}
     opened(call, (name, method, body, {key: one for key, one in given.items() if one}, None))
     Retry(tries, delay=delay_ms, delay_max=max_ms)  # Validates the retry settings.

@@ -81,17 +81,17 @@ class CallHandler:
     def on_frame(self, data: object) -> None:
         """Handle a frame. Raises `Malformed` or `Overloaded` if the connection must be closed."""
         request, self.client.heard_at = frames.read_request(data), self._now()
-        found = self._open.get(request.id)
+        open_call = self._open.get(request.id)
         if self._unsent_bytes > 2 * UNSENT_BYTES_MAX:
             raise Overloaded("the client does not read its responses")
         if request.kind == frames.CALL:
-            if found is not None:
+            if open_call is not None:
                 raise Malformed(f"call {request.id} is open already")
             self._begin(request)
-        elif found is not None and request.kind == frames.READ:
-            found[0].on_read(request.amount)
-        elif found is not None:
-            found[1].cancel()
+        elif open_call is not None and request.kind == frames.READ:
+            open_call[0].on_read(request.amount)
+        elif open_call is not None:
+            open_call[1].cancel()
 
     async def next_frame(self) -> bytes:
         """Wait for the next frame to send. Call it as soon as the previous frame was sent."""
@@ -135,11 +135,13 @@ class CallHandler:
             self._tell_addresses(addresses)
             self._queue(data)
 
-    def _tell_addresses(self, found: list[bytes]) -> None:
+    def _tell_addresses(self, addresses: list[bytes]) -> None:
         """Send the admin addresses of the other members, if they have changed."""
-        if found != self._addresses:
-            self._addresses = found
-            self._send(frames.HOSTS, NOTICE, (self._route, list(map(codec.decode_value, found))))
+        if addresses != self._addresses:
+            self._addresses = addresses
+            self._send(
+                frames.HOSTS, NOTICE, (self._route, list(map(codec.decode_value, addresses)))
+            )
 
     def _begin(self, request: frames.Request) -> None:
         if request.name == "pulse" and self._route is not None:
@@ -255,8 +257,8 @@ class CallHandler:
 def other_addresses(host: Host) -> list[bytes]:
     """Return the encoded admin addresses of the other members."""
     runtime = host.runtime
-    others = (one.id for one in runtime.configuration.members if one.id != host.id)
-    return [address for one in others if (address := admin_address(runtime, one))]
+    others = (member.id for member in runtime.configuration.members if member.id != host.id)
+    return [address for peer in others if (address := admin_address(runtime, peer))]
 
 
 def _changes(request: frames.Request) -> bool:

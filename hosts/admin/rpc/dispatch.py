@@ -29,7 +29,7 @@ def _by_name(operation: Operation) -> DispatchEntry:
     identifying = dict.fromkeys(
         name
         for one in operation.fields
-        if operation.writes and (one.where == "path" or one.name in audit.TOLD)
+        if operation.writes and (one.where == "path" or one.name in audit.LOGGED_FIELDS)
         for name in (one.name, one.attribute)
     )
 

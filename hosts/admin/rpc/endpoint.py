@@ -66,8 +66,8 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     call.host.check()
     request_handler = CallHandler(call.host, call.role, on_order)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
-    saying = asyncio.create_task(_say(ws, request_handler), name="client writer")
-    helpers = [saying]
+    sender = asyncio.create_task(_send_frames(ws, request_handler), name="client writer")
+    helpers = [sender]
 
     def redirect(grace_s: float) -> None:
         if len(helpers) == 1:
@@ -94,7 +94,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
                 one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)
             ):
                 request.app[HEARTBEATS].add(request_handler)
-            await _hear(ws, request_handler)
+            await _receive_frames(ws, request_handler)
     except QuorateError as error:
         trace.refused(request, str(error))
     finally:
@@ -112,8 +112,8 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
 
 
 def _identify(client: ConnectedClient, request: web.Request) -> None:
-    told = request.headers.get(frames.CLIENT_HEADER, "")[:NAME_CHARS_MAX]
-    client.release, _, name = told.encode(errors="replace").decode().partition(" ")
+    client_header = request.headers.get(frames.CLIENT_HEADER, "")[:NAME_CHARS_MAX]
+    client.release, _, name = client_header.encode(errors="replace").decode().partition(" ")
     client.name = unquote(name)
     peer = request.transport and request.transport.get_extra_info("peername")
     client.address = join(*peer[:2]) if peer else ""
@@ -125,7 +125,7 @@ async def _send_away(request: web.Request, request_handler: CallHandler, grace_s
         request.transport.close()  # Sends the buffered data first.
 
 
-async def _hear(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
+async def _receive_frames(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
     while True:
         for _ in range(FRAMES_AT_ONCE):
             message = await ws.receive()
@@ -135,7 +135,7 @@ async def _hear(ws: web.WebSocketResponse, request_handler: CallHandler) -> None
         await asyncio.sleep(0)
 
 
-async def _say(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
+async def _send_frames(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
     with suppress(OSError):
         while True:
             await ws.send_bytes(await request_handler.next_frame())

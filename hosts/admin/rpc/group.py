@@ -102,24 +102,24 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
 
 async def forget(call: Call, records: list[Any]) -> None:
     """Release the keys of a client's own commands, and the IDs under which this host acted."""
-    call.host.group.once.tracker.release(one for one in records if type(one) is str)
-    call.host.group.once.forget([one for one in records if type(one) is bytes])
+    call.host.group.once.tracker.release(record for record in records if type(record) is str)
+    call.host.group.once.forget([record for record in records if type(record) is bytes])
 
 
 async def read_time(call: Call) -> int | None:
     return await call.host.group.read_time_ms(call.left_s)
 
 
-async def read(call: Call, level: str, name: str, given: Any) -> Any:
+async def read(call: Call, level: str, name: str, raw_args: Any) -> Any:
     if name not in READS:
         raise Unsupported(f"{NO_READ} {name!r:.60}")
-    look, namespace_at = READS[name]
-    args = checked(look, given, name)
+    query, namespace_at = READS[name]
+    args = checked(query, raw_args, name)
     if namespace_at is not None:
         _check_namespace(args[namespace_at])
     if any(type(limit) is int and not 0 < limit <= RANGE_KEYS_MAX for limit in args):
         raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}")
-    return look(await call.host.group.read_point(level, call.left_s), *args)
+    return query(await call.host.group.read_point(level, call.left_s), *args)
 
 
 async def ready(call: Call) -> None:

@@ -275,8 +275,8 @@ class Activation:
             return
         if len(self.queue) >= self.queue_max and message.kind != "call":
             self._overflow(message)
-        says = message.options or self.cls.terms
-        if says and message.kind == "ask" and not self.host.on_asked(self, message):
+        has_terms = message.options or self.cls.terms
+        if has_terms and message.kind == "ask" and not self.host.on_asked(self, message):
             return
         if (self._backlog is not None or self._pace.closed) and not self._admit(message):
             return

@@ -145,7 +145,7 @@ class Activations:
         """
         me = self.context.host_id
         found = self.here.get(target)
-        record = found.record if found is not None else self._directory.look(target)
+        record = found.record if found is not None else self._directory.lookup(target)
         if record is None or epoch > record.epoch:
             if home_of(target) is not None or (
                 record is None and self.context.group.machine.revision >= epoch

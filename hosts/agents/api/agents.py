@@ -391,7 +391,7 @@ class Agents:
                     )
                     break
                 except LeaseExpired:  # the chosen host has just lost its lease
-                    self._hosts.look()
+                    self._hosts.refresh()
                     await self._directory.wait(name, min(until, self._now() + 0.05))
             if record.status != "placed":
                 # A failed start does not bring back the agent that it replaced.
@@ -432,12 +432,12 @@ class Agents:
         self, name: str, spec: Spec, on_conflict: str, until: float
     ) -> tuple[str, int]:
         """Choose a host. Returns (host, lease), or ("", 0) if the agent must wait for capacity."""
-        present = self._directory.look(name)
+        present = self._directory.lookup(name)
         if present is not None and on_conflict != "replace" and present.host:
             return present.host, NO_LEASE  # the Raft group decides whether the name is taken
         while not self._hosts.rows:  # the cluster has just started
             if not await self._directory.wait(name, min(until, self._now() + AGAIN_S)):
-                self._hosts.look()
+                self._hosts.refresh()
             if self._now() >= until:
                 raise NotCommitted("no host of the cluster runs agents yet; nothing was changed")
         if (demand := Demand.from_plain(spec.demand)).host:
@@ -458,7 +458,7 @@ class Agents:
         """Wait until the start has succeeded or failed."""
         name = record.name
         while True:
-            now = self._directory.look(name)
+            now = self._directory.lookup(name)
             if now is None or now.life != record.life:
                 why = self._ownership.why_ended(name) or "it was stopped meanwhile"
                 if why.startswith("no capacity"):
@@ -540,16 +540,16 @@ class Agents:
 
     async def _stop(self, name: str, reason: str, left_s: float, request: str | None) -> bool:
         until = self._now() + left_s
-        record = self._directory.look(check_name(name))
+        record = self._directory.lookup(check_name(name))
         if record is None:  # it may have been started elsewhere a moment ago
             await self._remote.catch_up(until)
-            record = self._directory.look(name)
+            record = self._directory.lookup(name)
         left_s = max(0.0, until - self._now())
         once = None if request is None else (f"agent\0{name}\0stop", request)
         died = await self._bindings.stop(
             name, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
         )
-        present = self._directory.look(name)
+        present = self._directory.lookup(name)
         if present is not None and record is not None and present.life == record.life:
             return died > 0  # the request was applied before this incarnation started
         ended = self._directory.ended(name)
@@ -864,7 +864,7 @@ class Agents:
         Returns:
             The location, or None if this host knows no live agent with the name.
         """
-        record = self._directory.look(name)
+        record = self._directory.lookup(name)
         return None if record is None else self._location(record)
 
     def _location(self, record: AgentRecord) -> Location:
@@ -907,7 +907,7 @@ class Agents:
         If the host does not confirm the record, the record may be stale, so this host catches up
         and asks again. Raises `AgentNotFound`, `Unavailable`.
         """
-        record = self._directory.look(name)
+        record = self._directory.lookup(name)
         shown: dict[str, Any] | None = None
         if record is not None and self._directory.runs(record):
             with suppress(QuorateError):
@@ -920,7 +920,7 @@ class Agents:
             if record is None or shown is None:
                 raise
             return record, shown
-        record = self._directory.look(name)
+        record = self._directory.lookup(name)
         if record is None:
             raise AgentNotFound(f"agent {name!r} does not exist")
         return record, await self._remote.describe(name, record, until)

@@ -127,7 +127,7 @@ class AgentRpc:
         The copy may lack the requester's binding, or the end of a move away from this host that the
         target has already acknowledged.
         """
-        found = self._activations.here.get(name) or self._directory.look(name)
+        found = self._activations.here.get(name) or self._directory.lookup(name)
         if found is None or found.epoch < epoch or self._is_moving(name):
             await self._group.read_point("linearizable", None)
 
@@ -152,7 +152,7 @@ class AgentRpc:
             if hasattr(activation, "state"):
                 shown["state"] = activation.state.statistics()
         else:
-            record = self._directory.look(name)
+            record = self._directory.lookup(name)
             if record is None:
                 return None
             status = Status.PASSIVE.value if self._lease.covers(record) else "recovering"
@@ -173,15 +173,15 @@ class AgentRpc:
         return cast("dict[str, Any]", answer)
 
     def _on_state(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._answer(self._looked_into(str(args[0]), int(args[1]), int(args[2])), reply)
+        self._answer(self._inspect_state(str(args[0]), int(args[1]), int(args[2])), reply)
 
-    async def _looked_into(self, name: str, epoch: int, limit: int) -> dict[str, Any]:
+    async def _inspect_state(self, name: str, epoch: int, limit: int) -> dict[str, Any]:
         await self._hear_of(name, epoch)
         activation = self._activations.activation_for(name, epoch)
         found: dict[str, Any] = {}
         ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
 
-        async def look(agent: Any) -> None:
+        async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
             budget, values = Budget(limit), dict[str, Any]()
             for key in names[:limit]:
@@ -196,7 +196,7 @@ class AgentRpc:
             if not ended.done():
                 ended.set_result(error)
 
-        activation.post(look, label="inspect", done=end)
+        activation.post(read_state, label="inspect", done=end)
         error = await ended
         if error is not None:
             raise as_agent_error(error)
@@ -217,7 +217,7 @@ class AgentRpc:
         until = self._now() + GONE_TIMEOUT_S
 
         async def work() -> bool:
-            while (found := self._directory.look(name)) and found.life == life:
+            while (found := self._directory.lookup(name)) and found.life == life:
                 if not await self._directory.wait(name, until):
                     return False
             return True
@@ -269,7 +269,9 @@ class AgentRpc:
         """Make every reachable host publish its newly registered classes, and then catch up."""
         hosts = [host for host in self._context.members() if self._context.is_up(host)]
         max_wait = min(until, self._now() + COMING_S)
-        await asyncio.gather(*(self._have_told(h, max_wait) for h in [self._host_id, *hosts]))
+        await asyncio.gather(
+            *(self._request_announcement(h, max_wait) for h in [self._host_id, *hosts])
+        )
         await self.catch_up(until)
 
     async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
@@ -286,10 +288,12 @@ class AgentRpc:
         if not self._is_up(host):
             return
         if row is None or row.classes.get(kind, 0) < version:
-            await self._have_told(host, min(self._now() + COMING_S, (self._now() + until) / 2))
+            await self._request_announcement(
+                host, min(self._now() + COMING_S, (self._now() + until) / 2)
+            )
             await self.catch_up(until)
 
-    async def _have_told(self, host: str, until: float) -> None:
+    async def _request_announcement(self, host: str, until: float) -> None:
         with suppress(QuorateError):  # the classes of an unreachable host are of no use
             await self._ask(host, SETTINGS, [{}, self._left_ms(until)], until)
 

@@ -121,7 +121,7 @@ class Keeper(Agent):
         )
 
     async def on_start(self) -> None:
-        """Start the children. If a host is lost on the way, `_look` continues within the budget."""
+        """Start the children. If a host is lost, `_check_children` continues within the budget."""
         lives: dict[str, int] = {}
         if not any(map(self._is_lost, self._plan())):
             for name, error in (await self._start_missing(lives, {})).items():
@@ -132,20 +132,20 @@ class Keeper(Agent):
                 raise error
         await self.state.put("lives", lives)
         if len(lives) < len(self._plan()):
-            self.timer(self._look, after=0)
+            self.timer(self._check_children, after=0)
 
     async def on_activate(self) -> None:
-        self.timer(self._look, every=CHECK_S)
+        self.timer(self._check_children, every=CHECK_S)
 
     async def on_down(self, name: str, reason: str) -> None:
-        await self._look()
+        await self._check_children()
 
     @shared
     async def children(self) -> list[str]:
         """Return the names of the children, in start order."""
         return list(self._plan())
 
-    async def _look(self) -> None:
+    async def _check_children(self) -> None:
         """Count deaths and lost starts. If there are none, start the children that are due."""
         kept: dict[str, int] = await self.state.get("lives", default={})
         stored: dict[str, list[int]] = await self.state.get(WAITING, default={})
@@ -172,12 +172,12 @@ class Keeper(Agent):
             now_ms = self._context.group.time.now_ms()
             for due_ms in {one.due_ms for name, one in waiting.items() if one != before.get(name)}:
                 if 0 < due_ms - now_ms < CHECK_SOON_MAX_S * 1000:
-                    self.timer(self._look, after=(due_ms - now_ms + DUE_MARGIN_MS) / 1000)
+                    self.timer(self._check_children, after=(due_ms - now_ms + DUE_MARGIN_MS) / 1000)
         if has_counted:  # the restart follows in the next turn, when the count is committed
             # This turn may still fail, so the delay and the single timer prevent a busy loop.
             if self._next_check is not None:
                 self._next_check.cancel()
-            self._next_check = self.timer(self._look, after=NEXT_CHECK_S)
+            self._next_check = self.timer(self._check_children, after=NEXT_CHECK_S)
         return None
 
     def _lives(self, name: str, life: int) -> bool:

@@ -50,29 +50,29 @@ class Directory:
 
     # --- lookups ----------------------------------------------------------------------------------
 
-    def look(self, name: str) -> AgentRecord | None:
+    def lookup(self, name: str) -> AgentRecord | None:
         """Return the record of a live agent, or None."""
-        found = self._cache.get(name)
-        if found is not None:
-            return found
+        record = self._cache.get(name)
+        if record is not None:
+            return record
         return self._load(name)
 
     def _load(self, name: str) -> AgentRecord | None:
         self._misses += 1
-        found = self._group.machine.agent(name)
-        if found is not None:
+        record = self._group.machine.agent(name)
+        if record is not None:
             if len(self._cache) >= CACHED_RECORDS_MAX:
                 for old in list(self._cache)[: CACHED_RECORDS_MAX // 16]:
                     del self._cache[old]
-            self._cache[name] = found
-        return found
+            self._cache[name] = record
+        return record
 
     def cached(self, name: str) -> AgentRecord | None:
         """Return the record only if it is cached."""
         return self._cache.get(name)
 
     def peek(self, name: str) -> AgentRecord | None:
-        """Like `look`, but without caching the result."""
+        """Like `lookup`, but without caching the result."""
         return self._cache.get(name) or self._group.machine.agent(name)
 
     def runs(self, record: AgentRecord) -> bool:

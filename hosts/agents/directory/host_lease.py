@@ -90,7 +90,7 @@ class HostLease:
         self.released = asyncio.Event()
         """Clear while activations of a lost lease remain, which a new lease would let act."""
         self.released.set()
-        self._told: HostRow | None = None
+        self._published: HostRow | None = None
         self._stopped = False
         self._clock = context.group.clock.monotonic
         self._counts = dict.fromkeys(("joined", "doubtful", "lost", "keepalives"), 0)
@@ -223,7 +223,7 @@ class HostLease:
         command = commands.put(PREFIX + row.id, data, row.lease, NAMESPACE)
         _, _, answer = await self._group.propose(command, len(data) + 64, timeout_s)
         results.raise_for(answer, f"row of host {row.id!r}")
-        self._told = row
+        self._published = row
 
     async def tell(self, timeout: float | None = None) -> None:
         """Publish changed labels, capacity, classes or draining flag in the host's row.
@@ -233,7 +233,7 @@ class HostLease:
         """
         if self._joining:
             await self.wait_valid(self._clock() + self._group.seconds(timeout))
-        if self.lease and self._row() != self._told:
+        if self.lease and self._row() != self._published:
             await self._tell(self._group.seconds(timeout))
 
     def tell_soon(self) -> None:

@@ -58,10 +58,10 @@ def read_row(data: bytes) -> HostRow | None:
     if not isinstance(plain, dict):
         return None
     known = cast("dict[str, Any]", plain)
-    told = {name: known[name] for name in HostRow._fields if name in known}
-    if not set(HostRow._fields) - set(HostRow._field_defaults) <= set(told):
+    fields = {name: known[name] for name in HostRow._fields if name in known}
+    if not set(HostRow._fields) - set(HostRow._field_defaults) <= set(fields):
         return None
-    return HostRow(**told)
+    return HostRow(**fields)
 
 
 def missing_class(rows: Iterable[HostRow], record: AgentRecord) -> str:
@@ -95,7 +95,7 @@ def needed_version(record: AgentRecord) -> int:
 
 
 class AgentHosts:
-    """A cache of the host rows, which `look` refreshes."""
+    """A cache of the host rows, which `refresh` refreshes."""
 
     def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
@@ -110,7 +110,7 @@ class AgentHosts:
         self.changes = 0
         """How often the rows have changed."""
 
-    def look(self) -> bool:
+    def refresh(self) -> bool:
         """Reload the rows, and return whether they changed."""
         machine = self._group.machine
         if machine.revision == self._checked_at:

@@ -31,17 +31,17 @@ class Window:
         self._checks: deque[tuple[float, int, int]] = deque()
         """(time, calls, late calls), with cumulative counts."""
         self._before = (0, 0)
-        self._told_at, self._told_late = -math.inf, 0
+        self._reported_at, self._reported_late = -math.inf, 0
 
-    def look(self, now: float) -> bool:
+    def should_report(self, now: float) -> bool:
         """Take a sample, and return whether a missed target must be reported now."""
         late = self._timing.late
         self._checks.append((now, self._timing.calls, late))
         while self._checks[0][0] <= now - WINDOW_S:
             self._before = self._checks.popleft()[1:]
-        if late == self._told_late or now < self._told_at + WINDOW_S or self.shown()["met"]:
+        if late == self._reported_late or now < self._reported_at + WINDOW_S or self.shown()["met"]:
             return False
-        self._told_at, self._told_late = now, late
+        self._reported_at, self._reported_late = now, late
         return True
 
     def shown(self) -> dict[str, Any]:
@@ -78,7 +78,7 @@ class Goals:
             return
         self._checked_at = now
         for (kind, method), window in self._windows.items():
-            if window.look(now):
+            if window.should_report(now):
                 self._tell({"kind": kind, "method": method, **window.shown()})
 
     def _tell(self, missed: dict[str, Any]) -> None:

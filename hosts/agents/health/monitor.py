@@ -24,7 +24,7 @@ from quorate.hosts.agents.health.rules import (
     evaluate,
 )
 from quorate.hosts.agents.health.state_copies import Backups, Corrupt
-from quorate.hosts.agents.reminders.retries import said
+from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import Status
 
@@ -122,7 +122,7 @@ class HealthMonitor:
         for _ in range(min(self._slice_agents, len(self._to_check))):
             activation = self._to_check.pop()
             if self._here.get(activation.name) is activation and not activation.anonymous:
-                self._look_at(activation, now)
+                self._check_agent(activation, now)
 
     def _begin_pass(self) -> None:
         self._to_check = list(self._here.values())
@@ -131,7 +131,7 @@ class HealthMonitor:
         for activation in [one for one in self._seen if self._here.get(one.name) is not one]:
             del self._seen[activation]
 
-    def _look_at(self, activation: Activation, now: float) -> None:
+    def _check_agent(self, activation: Activation, now: float) -> None:
         cls = activation.cls.cls
         idle = activation.idle
         seen = self._seen.get(activation)
@@ -163,7 +163,7 @@ class HealthMonitor:
         if cls.memory_mb is not None:
             allowed = int(cls.memory_mb * 1024 * 1024)
             self._weigh(activation, seen, now)
-        look = HealthSample(
+        sample = HealthSample(
             at=now,
             late=now < self._late_until,
             lag_s=max(self._lag_s, self._lag_before_s),
@@ -180,7 +180,7 @@ class HealthMonitor:
             corrupt=seen.corrupt,
         )
         seen.at = now
-        return look
+        return sample
 
     def _busy_ratio(self, activation: Activation, seen: _MonitoredAgent, now: float) -> float:
         """Return the agent's fraction of the event loop's time since the last sample, if
@@ -262,7 +262,8 @@ class HealthMonitor:
                 seen.checked_turns = activation.turns
                 if error is not None:
                     self._context.on_problem(
-                        f"agent {activation.name!r}: its state was not checked: {said(error)}"
+                        f"agent {activation.name!r}: its state was not checked: "
+                        f"{describe_error(error)}"
                     )
                 return
 

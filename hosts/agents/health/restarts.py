@@ -30,7 +30,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.agents.reminders.host import DeliveryHost
-from quorate.hosts.agents.reminders.retries import said
+from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model import failed_starts
 
 if TYPE_CHECKING:
@@ -140,9 +140,9 @@ class Restarts:
         elif wait_s is None and not (has_run and _is_permanent(error)):
             wait_s = self._next_s(activation)
         if wait_s is None:
-            self._give_up(activation, said(error))
+            self._give_up(activation, describe_error(error))
         else:
-            self._later(activation, said(error), wait_s, fresh=False)
+            self._later(activation, describe_error(error), wait_s, fresh=False)
 
     def _is_trouble(self, error: QuorateError, *, has_run: bool) -> bool:
         """Return whether this host, and not the agent's code, is to blame."""

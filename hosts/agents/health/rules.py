@@ -116,37 +116,37 @@ class HealthHistory:
         return found
 
 
-def evaluate(track: HealthHistory, look: HealthSample) -> list[RemedyAction]:
+def evaluate(track: HealthHistory, sample: HealthSample) -> list[RemedyAction]:
     """Update `track` with a sample, and return the remedies to apply."""
-    if look.corrupt:
-        return [RemedyAction("corrupted_state", "restore", look.corrupt)]
-    orders: list[RemedyAction | None] = [_memory(track, look)]
-    if not look.late:
-        orders += [_cpu(track, look), _responding(track, look)]
+    if sample.corrupt:
+        return [RemedyAction("corrupted_state", "restore", sample.corrupt)]
+    orders: list[RemedyAction | None] = [_memory(track, sample)]
+    if not sample.late:
+        orders += [_cpu(track, sample), _responding(track, sample)]
     else:
         track.stuck = track.overdue = 0
-        track.turns = look.turns
-        if look.busy_ratio >= CPU_HIGH_RATIO:
-            orders.append(_cpu(track, look))
+        track.turns = sample.turns
+        if sample.busy_ratio >= CPU_HIGH_RATIO:
+            orders.append(_cpu(track, sample))
         else:
             track.cpu_high = 0
     return [order for order in orders if order is not None]
 
 
-def _memory(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
-    allowed = look.allowed_bytes
-    if not allowed or look.used_bytes < MEMORY_FINE_RATIO * allowed:
+def _memory(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:
+    allowed = sample.allowed_bytes
+    if not allowed or sample.used_bytes < MEMORY_FINE_RATIO * allowed:
         track.memory_high = False
         track.cleanups = 0
         return None
-    if look.used_bytes < MEMORY_HIGH_RATIO * allowed:
+    if sample.used_bytes < MEMORY_HIGH_RATIO * allowed:
         return None
-    text = f"it uses {look.used_bytes} of {allowed} bytes"
-    if track.memory_high and look.at - track.cleaned_at < CLEAN_AGAIN_S:
+    text = f"it uses {sample.used_bytes} of {allowed} bytes"
+    if track.memory_high and sample.at - track.cleaned_at < CLEAN_AGAIN_S:
         return None
     track.memory_high = True
-    track.cleaned_at = look.at
-    if track.cleanups >= CLEANUPS_MAX and look.used_bytes > allowed:
+    track.cleaned_at = sample.at
+    if track.cleanups >= CLEANUPS_MAX and sample.used_bytes > allowed:
         track.cleanups = 0
         return RemedyAction(
             "high_memory", "restart", f"{text}, even after {CLEANUPS_MAX} calls of on_cleanup"
@@ -155,11 +155,11 @@ def _memory(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
     return RemedyAction("high_memory", "clean_up", text)
 
 
-def _cpu(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
-    if look.busy_ratio >= CPU_HIGH_RATIO and look.lag_s >= LAG_HIGH_S:
+def _cpu(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:
+    if sample.busy_ratio >= CPU_HIGH_RATIO and sample.lag_s >= LAG_HIGH_S:
         track.cpu_high += 1
         track.cpu_fine = 0
-    elif look.busy_ratio < CPU_FINE_RATIO:
+    elif sample.busy_ratio < CPU_FINE_RATIO:
         track.cpu_fine += 1
         track.cpu_high = 0
     else:
@@ -173,30 +173,32 @@ def _cpu(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
         track.throttle_s = before / 2 if before / 2 >= THROTTLE_FIRST_S else 0.0
     else:
         return None
-    text = f"it uses {look.busy_ratio:.0%} of the loop, others wait up to {look.lag_s:.3f} s"
+    text = f"it uses {sample.busy_ratio:.0%} of the loop, others wait up to {sample.lag_s:.3f} s"
     return RemedyAction("high_cpu", "throttle", text, track.throttle_s)
 
 
-def _responding(track: HealthHistory, look: HealthSample) -> RemedyAction | None:
-    limit_s = look.turn_limit_s
-    if limit_s is not None and look.running_s > limit_s + TURN_GRACE_S:
+def _responding(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:
+    limit_s = sample.turn_limit_s
+    if limit_s is not None and sample.running_s > limit_s + TURN_GRACE_S:
         track.overdue += 1
     else:
         track.overdue = 0
-    moved = look.turns != track.turns or look.running_s or not look.queued or not look.may_run
+    moved = (
+        sample.turns != track.turns or sample.running_s or not sample.queued or not sample.may_run
+    )
     track.stuck = 0 if moved else track.stuck + 1
-    track.turns = look.turns
+    track.turns = sample.turns
     if track.overdue > 1:
         track.overdue = 0
         return RemedyAction(
             "unresponsive",
             "restart",
-            f"a turn has run for {look.running_s:.1f} s and does not end, although it was "
+            f"a turn has run for {sample.running_s:.1f} s and does not end, although it was "
             "interrupted",
         )
     if track.stuck >= STUCK_CHECKS:
         track.stuck = 0
         return RemedyAction(
-            "unresponsive", "restart", f"{look.queued} messages are waiting, but no turn starts"
+            "unresponsive", "restart", f"{sample.queued} messages are waiting, but no turn starts"
         )
     return None

@@ -98,7 +98,7 @@ class Watchdog:
         """(agent, method, where) of the current stall."""
         self._starved = False
         """Whether the whole process was starved."""
-        self._told: dict[tuple[str, str], float] = {}
+        self._reported_at: dict[tuple[str, str], float] = {}
         self.blocked_total = 0
         self.starved_total = 0
         """How often the whole process was starved."""
@@ -152,11 +152,11 @@ class Watchdog:
         self.last.append(blocked)
         who = (blocked.agent, blocked.method)
         now = self._now()
-        if now - self._told.get(who, float("-inf")) < AGAIN_S:
+        if now - self._reported_at.get(who, float("-inf")) < AGAIN_S:
             return
-        if len(self._told) > REPORTS_KEPT:
-            self._told.clear()
-        self._told[who] = now
+        if len(self._reported_at) > REPORTS_KEPT:
+            self._reported_at.clear()
+        self._reported_at[who] = now
         for listener in tuple(self._listeners):
             listener(blocked)
 
@@ -192,7 +192,7 @@ class Watchdog:
             if self._starved:
                 continue
             if woke_at - asked_at >= self._limit_s and self._seen is None:
-                self._seen = self._look()
+                self._seen = self._sample_stack()
             if woke_at - asked_at >= SHOUT_S and not shouted:
                 shouted = True
                 seen = self._seen or ("", "", "")
@@ -207,7 +207,7 @@ class Watchdog:
         frame = self._frame()
         return frame is not None and frame.f_code in self._asleep_in
 
-    def _look(self) -> tuple[str, str, str] | None:
+    def _sample_stack(self) -> tuple[str, str, str] | None:
         """Return (agent, method, where) for the code that the loop's thread is running."""
         frame = self._frame()
         if frame is None:

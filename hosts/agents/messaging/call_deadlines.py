@@ -77,8 +77,8 @@ class CallDeadlines:
         timeout_s = None if "timeout" in options or GUARANTEED in options else method.timeout_s
         wanted = message.stops
         if method.on_cancel is not None:
-            said = options.get("on_cancel", method.on_cancel)
-            message.stops = method.on_cancel == "stop" == said
+            on_cancel = options.get("on_cancel", method.on_cancel)
+            message.stops = method.on_cancel == "stop" == on_cancel
         self._tell(activation, message, timeout_s, changed=message.stops != wanted)
         return True
 
@@ -129,9 +129,9 @@ class CallDeadlines:
         if found is not None and self._here.get(found[0].name) is found[0]:
             self._stop(*found, why)
             return
-        way = self._forwards.of_flush(target, 0)
-        if way is not None and hops < wire.HOPS_MAX:
-            self._outbox.add(way.host, [wire.CANCEL, id_, target, origin, hops + 1, why])
+        forward = self._forwards.of_flush(target, 0)
+        if forward is not None and hops < wire.HOPS_MAX:
+            self._outbox.add(forward.host, [wire.CANCEL, id_, target, origin, hops + 1, why])
 
     def on_peer_down(self, peer: str) -> None:
         """Stop the streams and the stoppable asks of a disconnected host."""

@@ -74,7 +74,7 @@ class Calls:
         self.now: Callable[[], float] = context.group.clock.monotonic
         self._here = activations.here
         self._methods = MethodsHere(activations.here, directory, classes)
-        self.method_of, self._said_s = self._methods.find, self._methods.timeout_s
+        self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
@@ -144,8 +144,10 @@ class Calls:
         message.future = future
         timeout_s = self._timeout_s
         if options or self._slow:
-            said_s = options.get("timeout") if options else None
-            timeout_s = said_s or self._said_s(target, method, message.known) or timeout_s
+            explicit_s = options.get("timeout") if options else None
+            timeout_s = (
+                explicit_s or self._declared_timeout_s(target, method, message.known) or timeout_s
+            )
         message.asked_at = self.now()
         message.deadline = message.asked_at + timeout_s
         if self.breakers.failing and (refusal := self._check_breaker(message, timeout_s)):
@@ -190,8 +192,10 @@ class Calls:
         self.asks += 1
         message.future = self._own_loop.create_future()
         message.future.add_done_callback(nobody_heard)
-        said_s = options.get("timeout") or self._said_s(target, method, message.known)
-        message.wait_s = said_s or self._timeout_s
+        explicit_s = options.get("timeout") or self._declared_timeout_s(
+            target, method, message.known
+        )
+        message.wait_s = explicit_s or self._timeout_s
         self.put_off(message, message.wait_s)
         self.dispatch(target, message)
         return message

@@ -67,7 +67,7 @@ class _Begun(NamedTuple):
 
 
 class DeadlockDetector:
-    """The deadlock detector of one host. `look` is called a few times a second."""
+    """The deadlock detector of one host. `check` is called a few times a second."""
 
     def __init__(
         self, context: AgentContext, directory: Directory, activations: Activations
@@ -93,7 +93,7 @@ class DeadlockDetector:
         self.last: deque[tuple[float, str, str]] = deque(maxlen=CIRCLES_KEPT)
         """(Unix time, agent, the cycle)"""
 
-    def look(self, now: float) -> None:
+    def check(self, now: float) -> None:
         """Send a probe for each waiting turn that has asks from other agents queued behind it."""
         for activation in list(self._running):
             turn = activation.turn
@@ -162,7 +162,7 @@ class DeadlockDetector:
             if target in self._here:
                 self._arriving.append(to_there)
                 continue
-            record = self._directory.look(target)
+            record = self._directory.lookup(target)
             if record is not None and record.host and record.host != self._host_id:
                 self._send_to(record.host, to_there, Lane.CALLS)
 

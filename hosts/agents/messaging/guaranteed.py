@@ -88,7 +88,7 @@ class RedeliveryLoop(NamedTuple):
         target: str,
         options: dict[str, Any],
         retry: Retry,
-        told_at: float,
+        sent_at: float,
     ) -> QuorateError | None:
         """Deliver a message.
 
@@ -97,7 +97,7 @@ class RedeliveryLoop(NamedTuple):
             target: The name of the agent.
             options: The options of each ask.
             retry: The policy for errors of the method.
-            told_at: When the program sent the message, by `now`.
+            sent_at: When the program sent the message, by `now`.
 
         Returns:
             The error that makes the message a dead letter. None if it was handled, or if the
@@ -120,7 +120,7 @@ class RedeliveryLoop(NamedTuple):
                     self.lasting.succeeded(what)
                     undelivered = 0
                     failures, wait_s = after_failure(error, failures, retry, self.jitter())
-                elif is_missing and self.now() - told_at >= NOBODY_S:
+                elif is_missing and self.now() - sent_at >= NOBODY_S:
                     wait_s = None
                 else:
                     self.lasting.ended(what, error)
@@ -213,7 +213,7 @@ class _Letter(NamedTuple):
     options: dict[str, Any]
     sender: str
     retry: Retry
-    told_at: float = 0.0
+    sent_at: float = 0.0
 
 
 class GuaranteedSender:
@@ -228,7 +228,7 @@ class GuaranteedSender:
         self._ask = ask
         self._dead_letters = dead_letters
         self._number = 0
-        self._told: dict[str, int] = {}
+        self._sent_counts: dict[str, int] = {}
         """The number of messages that this host added to each stored queue."""
         self._lines: dict[tuple[str, str], deque[_Letter]] = {}
         """(sender, target) -> the unacknowledged messages, in order."""
@@ -263,7 +263,7 @@ class GuaranteedSender:
             assert turn is not None
             body = wire.encode_call(args, kwargs, method)
             self._with_commit(turn, target, method, body, options.get("consistency"), retry)
-            if starts is not None and self._directory.look(target) is None:
+            if starts is not None and self._directory.lookup(target) is None:
                 turn.on_closed.append(partial(self._start, turn, starts))
             return
         args, kwargs = wire.isolated_call(args, kwargs, method)
@@ -286,7 +286,7 @@ class GuaranteedSender:
             raise NoQuorum(
                 f"agent {holder.name!r}: an exactly-once message cannot be sent without a majority"
             )
-        record = self._directory.look(target)
+        record = self._directory.lookup(target)
         if (
             record is not None
             and self._directory.runs(record)
@@ -297,12 +297,12 @@ class GuaranteedSender:
         self._number += 1
         key = key_of(target, holder.life, holder.epoch, self._number)
         self._check_line(line_of(key), holder.name, target)
-        told = DurableMessage(
+        durable = DurableMessage(
             *(self._group.time.now_ms(), self._context.host_id, holder.name),
             *(holder.epoch, method, body, level),
             carried=tracing.capture(),
         ).retried(retry)
-        holder.state.begin(turn).tell(key, told.encode())
+        holder.state.begin(turn).tell(key, durable.encode())
 
     def _start(self, turn: Turn, starts: Starts) -> None:
         """Start the receiving agent if the sending turn has committed."""
@@ -324,10 +324,10 @@ class GuaranteedSender:
 
     def _check_line(self, line: str, sender: str, target: str) -> None:
         """Raise `Overloaded` if a stored queue is too long. The scan runs only periodically."""
-        count = self._told.pop(line, 0) + 1
-        if len(self._told) >= LINES_KNOWN_MAX:
-            del self._told[next(iter(self._told))]
-        self._told[line] = count
+        count = self._sent_counts.pop(line, 0) + 1
+        if len(self._sent_counts) >= LINES_KNOWN_MAX:
+            del self._sent_counts[next(iter(self._sent_counts))]
+        self._sent_counts[line] = count
         if count % CHECK_EVERY:
             return
         messages = size_bytes = 0
@@ -338,7 +338,7 @@ class GuaranteedSender:
             messages += sum(waits(row.value) for row in page)
             size_bytes += sum(len(row.value) for row in page)
             if messages > LINE_MESSAGES_MAX or size_bytes > LINE_BYTES_MAX:
-                self._told[line] = count - 1  # the next message checks again
+                self._sent_counts[line] = count - 1  # the next message checks again
                 raise Overloaded(
                     f"agent {target!r} already has {messages} pending messages from agent "
                     f"{sender!r}; the message was not sent",
@@ -358,7 +358,7 @@ class GuaranteedSender:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         self._waiting += 1
-        letter = letter._replace(told_at=self._group.clock.monotonic())
+        letter = letter._replace(sent_at=self._group.clock.monotonic())
         key = (letter.sender, letter.target)
         line = self._lines.get(key)
         if line is not None:
@@ -382,7 +382,7 @@ class GuaranteedSender:
             return self._ask(*letter[:4], options, self._sender(letter.sender))
 
         error = await self._acknowledging.deliver(
-            send, letter.target, letter.options, letter.retry, letter.told_at
+            send, letter.target, letter.options, letter.retry, letter.sent_at
         )
         if error is not None:
             self._keep_dead(letter, letter.sender or f"host {self._context.host_id}", str(error))
@@ -398,7 +398,7 @@ class GuaranteedSender:
         self._dead_letters.keep(dead, body, partial(self._put, letter))
 
     async def keep_for_client(
-        self, target: str, told: DurableMessage, id_: str, request_id: str
+        self, target: str, durable: DurableMessage, id_: str, request_id: str
     ) -> None:
         """Store a client's tell that ran out of attempts as a dead letter.
 
@@ -413,24 +413,28 @@ class GuaranteedSender:
         Raises:
             Unavailable: The group cannot be reached.
         """
-        if request_id or len(told.body) > STORED_BYTES_MAX:
+        if request_id or len(durable.body) > STORED_BYTES_MAX:
             options = {"request_id": request_id} if request_id else {}
-            options |= {"consistency": told.level} if told.level else {}
+            options |= {"consistency": durable.level} if durable.level else {}
             retry = Retry(
-                told.tries, delay=told.delay_ms / 1000, delay_max=told.delay_max_ms / 1000
+                durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000
             )
-            letter = _Letter(target, told.method, *wire.decode_call(told.body), options, "", retry)
-            self._keep_dead(letter, told.sender, told.why)
+            letter = _Letter(
+                target, durable.method, *wire.decode_call(durable.body), options, "", retry
+            )
+            self._keep_dead(letter, durable.sender, durable.why)
             return
         key = f"{target}*client*{letter_id(id_)}"
         command = commands.txn(
             [commands.compare(key, "exists", "=", False, ns=TOLD)],
             [
-                commands.put(dead_key(told, key), codec.dumps([0, b""]), ns=DEAD),
-                commands.put(key, codec.dumps([0, told._replace(sender="").encode()]), ns=TOLD),
+                commands.put(dead_key(durable, key), codec.dumps([0, b""]), ns=DEAD),
+                commands.put(key, codec.dumps([0, durable._replace(sender="").encode()]), ns=TOLD),
             ],
         )
-        _, _, answer = await self._group.propose(command, len(told.body) + len(told.why), None)
+        _, _, answer = await self._group.propose(
+            command, len(durable.body) + len(durable.why), None
+        )
         results.raise_for(answer, f"keep a dead letter for agent {target!r}")
 
     # --- shutdown ---------------------------------------------------------------------------------

@@ -45,10 +45,10 @@ FORWARD_S: Final = 60.0
 class Peer:
     """A remote host to which replies are sent."""
 
-    __slots__ = ("_host", "_incoming", "program")
+    __slots__ = ("_host", "_inbox", "program")
 
-    def __init__(self, incoming: Inbox, host: str) -> None:
-        self._incoming = incoming
+    def __init__(self, inbox: Inbox, host: str) -> None:
+        self._inbox = inbox
         self._host = host
         self.program = Sender(host)
 
@@ -58,7 +58,7 @@ class Peer:
 
     def answer(self, id_: int, ok: bool, value: object, degraded: bool) -> None:
         """See `message.Origin`."""
-        self._incoming.answer(self._host, id_, ok, value, degraded)
+        self._inbox.answer(self._host, id_, ok, value, degraded)
 
 
 class Inbox:
@@ -174,13 +174,13 @@ class Inbox:
             )
             return
         if activation is None and self.forwards:
-            record = self._directory.look(target)
+            record = self._directory.lookup(target)
             present = 0 if record is None else record.epoch
-            way = self.forwards.of_message(target, epoch, present)
-            if way is not None:
-                parts[3] = way.epoch
-                way.origins[origin] = parts[1]
-                self._forward(origin, parts, hops, way.host)
+            forward = self.forwards.of_message(target, epoch, present)
+            if forward is not None:
+                parts[3] = forward.epoch
+                forward.origins[origin] = parts[1]
+                self._forward(origin, parts, hops, forward.host)
                 return
         if parts[6] and self._is_over(parts[6], parts[7]):
             self._counts["fenced"] += 1
@@ -250,7 +250,7 @@ class Inbox:
         """
         self._counts["returned"] += 1
         elsewhere = isinstance(error, Moved | Fenced | AgentNotFound) and home_of(parts[2]) is None
-        record = self._directory.look(parts[2]) if elsewhere else None
+        record = self._directory.lookup(parts[2]) if elsewhere else None
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
         if elsewhere:
             self._gave_back(origin, parts[2], parts[1])
@@ -338,9 +338,9 @@ class Inbox:
         if message.kind == "call":
             message.fail(Fenced(f"agent {name!r} moved"))
         elif origin is not None:
-            way = self.forwards.of_flush(name, 0)
-            if way is not None:
-                way.origins[origin.host] = message.id
+            forward = self.forwards.of_flush(name, 0)
+            if forward is not None:
+                forward.origins[origin.host] = message.id
             self._forward(origin.host, self._parts(name, epoch, message), message.hops, host)
         else:
             self._calls.finder.send_to(name, host, epoch, message)
@@ -383,12 +383,12 @@ class Inbox:
         if here is not None and here.alive and (not here.holds or self._is_moving(target)):
             self._flushes.setdefault(target, []).append(parts)  # its mailbox may still be returned
             return
-        way = self.forwards.of_flush(target, epoch)
-        if way is None or hops >= wire.HOPS_MAX:
+        forward = self.forwards.of_flush(target, epoch)
+        if forward is None or hops >= wire.HOPS_MAX:
             self._flushed(origin, token, hops, True)
             return
-        on = [wire.FLUSH, token, target, origin, hops + 1, way.epoch]
-        self._outbox.add(way.host, on, lambda: self._flushed(origin, token, hops + 1, True))
+        on = [wire.FLUSH, token, target, origin, hops + 1, forward.epoch]
+        self._outbox.add(forward.host, on, lambda: self._flushed(origin, token, hops + 1, True))
         self._flushed(origin, token, hops, False)
 
     def _flushed(self, origin: str, token: int, hops: int, last: bool) -> None:
@@ -400,9 +400,11 @@ class Inbox:
         last = self._given_back.get((origin, target), 0)
         if last <= upto or last >> wire.RUN_SHIFT != upto >> wire.RUN_SHIFT:
             self._given_back.pop((origin, target), None)
-        way = self.forwards.of_flush(target, epoch)
-        if way is not None and hops < wire.HOPS_MAX:
-            self._outbox.add(way.host, [wire.OPEN, target, origin, hops + 1, way.epoch, upto])
+        forward = self.forwards.of_flush(target, epoch)
+        if forward is not None and hops < wire.HOPS_MAX:
+            self._outbox.add(
+                forward.host, [wire.OPEN, target, origin, hops + 1, forward.epoch, upto]
+            )
 
     def sweep(self) -> None:
         """Discard old forwarding information."""

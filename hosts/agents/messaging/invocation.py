@@ -121,8 +121,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             raise
 
     def _open(self) -> Stream:
-        calls, name, method, given = self._to
-        options = dict(given or {})
+        calls, name, method, proxy_options = self._to
+        options = dict(proxy_options or {})
         if "retry" in options:  # a stream resumes automatically if it has a request ID
             options = calls.named(options)
         after: int = options.pop("after", 0)

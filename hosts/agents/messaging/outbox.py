@@ -102,9 +102,9 @@ class Outbox:
         self.to_self: Callable[[wire.Envelope], None] = _unread
         """Receives the envelopes that are addressed to this host."""
         self._waiting: dict[str, list[Row]] = {}
-        self._kept: dict[str, list[Row]] = {}
+        self._buffered: dict[str, list[Row]] = {}
         """The envelopes that wait until their connection has room."""
-        self._kept_bytes: dict[str, int] = {}
+        self._buffered_bytes: dict[str, int] = {}
         self._in_bulk: set[str] = set()
         """The peers whose last batch went into the bulk lane."""
         self.congested: dict[str, LinkAdmission] = {}
@@ -143,19 +143,19 @@ class Outbox:
     def flush(self) -> None:
         """Send all pending batches."""
         self._planned = False
-        everything, self._waiting = self._waiting, {}
+        by_peer, self._waiting = self._waiting, {}
         if self.congested:
-            self._measure(everything)
-        for peer, rows in everything.items():
+            self._measure(by_peer)
+        for peer, rows in by_peer.items():
             self._send_all(peer, rows)
         self._context.flush()
-        for peer in everything:
+        for peer in by_peer:
             if peer not in self.congested and self._queued_bytes(peer):
                 self.congested[peer] = LinkAdmission(
                     peer, partial(self._queued_bytes, peer), self.links
                 )
         if self.congested:
-            self._measure(everything)
+            self._measure(by_peer)
 
     def _measure(self, peers: Iterable[str]) -> None:
         now = self._context.group.clock.monotonic()
@@ -169,14 +169,14 @@ class Outbox:
         return queued_bytes(peer, Lane.CALLS) + bulk_bytes
 
     def _send_all(self, peer: str, rows: list[Row]) -> None:
-        for start, stop in _cuts(rows):
-            some = rows[start:stop]
-            if (self._kept and peer in self._kept) or not self._leaves(peer, some):
-                self.unsent += len(some)
-                for row in some:
-                    self._keep_or_tell(peer, row)
+        for start, stop in _batch_ranges(rows):
+            batch = rows[start:stop]
+            if (self._buffered and peer in self._buffered) or not self._try_send(peer, batch):
+                self.unsent += len(batch)
+                for row in batch:
+                    self._buffer_or_fail(peer, row)
 
-    def _leaves(self, peer: str, rows: list[Row]) -> bool:
+    def _try_send(self, peer: str, rows: list[Row]) -> bool:
         message: dict[str, Any] = {"type": wire.TYPE, "b": [envelope for envelope, _ in rows]}
         if self.far and peer in self.far and is_worth_packing(sum(_size(row[0]) for row in rows)):
             data = packed(message["b"])
@@ -185,13 +185,13 @@ class Outbox:
                 self.packed += 1
         lane = self._lane(peer, rows)
         try:
-            left = self._send(peer, message, lane)
+            was_sent = self._send(peer, message, lane)
         except QuorateError:
-            left = False
-        if left:
+            was_sent = False
+        if was_sent:
             self.batches += 1
             self.envelopes += len(rows)
-        return left
+        return was_sent
 
     def _lane(self, peer: str, rows: list[Row]) -> Lane:
         """Choose a batch's lane. Batches follow a large one until it has left, to stay in order."""
@@ -206,25 +206,25 @@ class Outbox:
 
     # --- full connections -------------------------------------------------------------------------
 
-    def _keep_or_tell(self, peer: str, row: Row) -> None:
+    def _buffer_or_fail(self, peer: str, row: Row) -> None:
         envelope, unsent = row
         # a peer sees a broken link itself
         if envelope[0] in SENT_AGAIN or not self._context.is_up(peer):
             unsent()
             return
-        size_bytes = self._kept_bytes.get(peer, 0) + _size(envelope) + ENVELOPE_BYTES
-        if size_bytes > KEPT_BYTES_MAX and peer in self._kept:
+        size_bytes = self._buffered_bytes.get(peer, 0) + _size(envelope) + ENVELOPE_BYTES
+        if size_bytes > KEPT_BYTES_MAX and peer in self._buffered:
             if envelope[0] == wire.REPLY:
                 self._report_unsent(peer, envelope[1])
             unsent()
             return
-        self._kept_bytes[peer] = size_bytes
-        kept = self._kept.get(peer)
-        if kept is None:
-            self._kept[peer] = [row]
-            self._context.loop.call_later(AGAIN_S, self._send_kept, peer)
+        self._buffered_bytes[peer] = size_bytes
+        buffered = self._buffered.get(peer)
+        if buffered is None:
+            self._buffered[peer] = [row]
+            self._context.loop.call_later(AGAIN_S, self._send_buffered, peer)
         else:
-            kept.append(row)
+            buffered.append(row)
 
     def _report_unsent(self, peer: str, id_: int) -> None:
         """Tell the caller that its reply was dropped."""
@@ -240,9 +240,9 @@ class Outbox:
         with suppress(QuorateError):
             self._send(peer, {"type": wire.TYPE, "b": [envelope]}, Lane.URGENT)
 
-    def _send_kept(self, peer: str) -> None:
-        del self._kept_bytes[peer]
-        self._send_all(peer, self._kept.pop(peer))
+    def _send_buffered(self, peer: str) -> None:
+        del self._buffered_bytes[peer]
+        self._send_all(peer, self._buffered.pop(peer))
 
     def statistics(self) -> dict[str, object]:
         return {
@@ -253,20 +253,20 @@ class Outbox:
         }
 
 
-def _cuts(rows: list[Row]) -> list[tuple[int, int]]:
+def _batch_ranges(rows: list[Row]) -> list[tuple[int, int]]:
     """Return the index ranges that split the rows into batches within the limits."""
     if len(rows) == 1:
         return [(0, 1)]
-    cuts: list[tuple[int, int]] = []
+    ranges: list[tuple[int, int]] = []
     start = size_bytes = 0
     for at, (envelope, _) in enumerate(rows):
         size_bytes += _size(envelope)
         full = size_bytes > wire.BATCH_BYTES_MAX or at - start >= wire.BATCH_ENVELOPES_MAX
         if full and at > start:
-            cuts.append((start, at))
+            ranges.append((start, at))
             start, size_bytes = at, _size(envelope)
-    cuts.append((start, len(rows)))
-    return cuts
+    ranges.append((start, len(rows)))
+    return ranges
 
 
 def _size(envelope: wire.Envelope) -> int:

@@ -230,7 +230,7 @@ class AgentProxy(_Names):
         Raises:
             UsageError: An option is invalid.
         """
-        given = {
+        overrides = {
             "timeout": timeout,
             "consistency": consistency,
             "delivery": delivery,
@@ -240,7 +240,7 @@ class AgentProxy(_Names):
             "on_cancel": on_cancel,
             "after": after,
         }
-        merged = with_options(self._options, given)
+        merged = with_options(self._options, overrides)
         proxy = AgentProxy(self._calls, self._name, merged, self._cls)
         proxy._detached = self._detached if detached is None else bool(detached)
         return proxy

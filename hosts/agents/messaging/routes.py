@@ -43,7 +43,7 @@ class Route:
 class Hold:
     """The messages for one agent that wait until their destination is known."""
 
-    __slots__ = ("closed", "fresh", "returned", "returned_by", "told")
+    __slots__ = ("closed", "fresh", "hint", "returned", "returned_by")
 
     def __init__(self) -> None:
         self.returned: deque[Message] = deque()
@@ -53,7 +53,7 @@ class Hold:
         """The hosts that returned a message and have not been flushed since."""
         self.closed: dict[str, None] = {}
         """The hosts that returned a message. They accept no more until they are reopened."""
-        self.told: tuple[str, int] = ("", 0)
+        self.hint: tuple[str, int] = ("", 0)
         """The latest (host, epoch) that was reported with a returned message."""
 
     def take(self) -> list[Message]:

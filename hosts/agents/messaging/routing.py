@@ -109,7 +109,7 @@ class Finder:
         if home is not None:
             self.send_to(target, home, 0, message)
             return
-        record = self._directory.look(target)
+        record = self._directory.lookup(target)
         if record is not None and self._directory.runs(record):
             route = self.routes.get(target)
             if route is None or route.host == record.host or route.quiet:
@@ -184,11 +184,11 @@ class Finder:
         self.came_back(target, message)
 
     def came_back(
-        self, target: str, message: Message, peer: str = "", told: tuple[str, int] = ("", 0)
+        self, target: str, message: Message, peer: str = "", hint: tuple[str, int] = ("", 0)
     ) -> None:
         """Queue a message that was not accepted, ahead of new messages.
 
-        `peer` is the host that returned it, and `told` is the location that this host reported.
+        `peer` is the host that returned it, and `hint` is the location that this host reported.
         """
         if message.ended:
             return
@@ -206,8 +206,8 @@ class Finder:
         else:  # returned locally, so already in order
             self._next_id += 1
             message.id = self._next_id
-        if told[1] > hold.told[1]:
-            hold.told = told
+        if hint[1] > hold.hint[1]:
+            hold.hint = hint
         message.times_back += 1
 
     def forget(self, message: Message, *, came_back: bool) -> None:
@@ -283,7 +283,7 @@ class Finder:
         return last
 
     def _why_undelivered(self, target: str) -> str:
-        record = self._directory.look(target)
+        record = self._directory.lookup(target)
         host = record.host if record is not None and self._directory.runs(record) else self._host_id
         if host != self._host_id and not self._context.is_up(host):
             return (
@@ -307,13 +307,13 @@ class Finder:
         Raises `AgentNotFound`, or the error that prevents delivery.
         """
         directory = self._directory
-        record = directory.look(target)
+        record = directory.lookup(target)
         if record is None:
             if await started(hold.messages(), until):
                 return "", 0
             left_s = min(max(0.0, until - self._clock()), self._group.timeout_s)
             await self._group.read_point("linearizable", left_s)
-            record = directory.look(target)
+            record = directory.lookup(target)
             if record is None:
                 raise AgentNotFound(f"agent {target!r} does not exist")
         if record.status == "failed":
@@ -322,9 +322,9 @@ class Finder:
             instead = self._stand_in(record)
             if instead is not None:
                 return instead, record.epoch
-        told_host, told_epoch = hold.told
-        if told_epoch > record.epoch and told_host and self._context.is_up(told_host):
-            return told_host, told_epoch  # the peer's information is newer
+        hinted_host, hinted_epoch = hold.hint
+        if hinted_epoch > record.epoch and hinted_host and self._context.is_up(hinted_host):
+            return hinted_host, hinted_epoch  # the peer's information is newer
         if not directory.runs(record):
             self._refuse_cut_off(target)
             await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
@@ -348,20 +348,20 @@ class Finder:
         Returns whether that brought new information, so that the lookup must be repeated.
         """
         route = self.routes.get(target)
-        ways = hold.returned_by
+        old_routes = hold.returned_by
         hold.returned_by = {}
         if route is not None and not route.quiet:
-            ways[route.host] = None
-        if not ways:
+            old_routes[route.host] = None
+        if not old_routes:
             return False
-        back, told = len(hold.returned), hold.told
-        self._counts["flushes"] += len(ways)
-        answered = await asyncio.gather(*(self._flushes.ask(target, host) for host in ways))
+        back, hint = len(hold.returned), hold.hint
+        self._counts["flushes"] += len(old_routes)
+        answered = await asyncio.gather(*(self._flushes.ask(target, host) for host in old_routes))
         if not all(answered):
             self._overtaken[target] = self._next_id
         if self.routes.get(target) is route and route is not None:
             del self.routes[target]
-        return len(hold.returned) != back or hold.told != told
+        return len(hold.returned) != back or hold.hint != hint
 
     def on_peer_down(self, peer: str) -> None:
         """Drop the routes to a disconnected host. Messages that return later count as overtaken."""

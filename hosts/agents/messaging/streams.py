@@ -57,10 +57,10 @@ class StreamAsk(OutgoingMessage):
     """An ask with a streamed reply. `cursor` is the number of items read from the whole stream."""
 
     __slots__ = (
+        "_acknowledged",
         "_came",
         "_pieces",
         "_read_bytes",
-        "_told",
         "_wake",
         "cursor",
         "signature",
@@ -73,7 +73,7 @@ class StreamAsk(OutgoingMessage):
         super().__init__(caller, target, kind, method, options)
         self.stops = True
         after: int = (self.options or {})["stream"]
-        self.cursor = self._came = self._told = after
+        self.cursor = self._came = self._acknowledged = after
         self._pieces: deque[bytes] = deque()
         self._read_bytes = 0
         """The bytes read since the last progress report."""
@@ -132,9 +132,10 @@ class StreamAsk(OutgoingMessage):
         self.cursor += 1
         self._read_bytes += len(body)
         if (
-            self.cursor - self._told >= WINDOW_PIECES // 2 or self._read_bytes >= WINDOW_BYTES // 2
+            self.cursor - self._acknowledged >= WINDOW_PIECES // 2
+            or self._read_bytes >= WINDOW_BYTES // 2
         ) and not self.ended:
-            self._told, self._read_bytes = self.cursor, 0
+            self._acknowledged, self._read_bytes = self.cursor, 0
             self.caller.tell_host_of(self, [wire.READ, self.id, self.cursor])
         piece = codec.decode_value(body)
         return piece if self.signature is None else self.signature.made(piece)

@@ -124,13 +124,13 @@ class Drain:
     async def leave(self, timeout_s: float) -> None:
         """Drain at shutdown for as long as another host can take agents, and log any failure."""
         lease = self._lease.lease
-        if not lease or self._no_way_out() or not self._group.machine.agents_on_count(lease):
+        if not lease or self._why_impossible() or not self._group.machine.agents_on_count(lease):
             return
         self._lease.is_leaving = True
         drain = self._context.loop.create_task(self.run(self._now() + timeout_s))
         why = ""
         try:
-            while not drain.done() and not (why := self._no_way_out()):
+            while not drain.done() and not (why := self._why_impossible()):
                 await asyncio.wait([drain], timeout=AGAIN_S)
         finally:
             drain.cancel()
@@ -140,7 +140,7 @@ class Drain:
         if not isinstance(end, int):
             self._context.on_problem(f"not all agents could be moved: {end}")
 
-    def _no_way_out(self) -> str:
+    def _why_impossible(self) -> str:
         """Return why no agent can leave this host now, or an empty string."""
         if self._context.cut_off():
             return "this host cannot reach a majority"

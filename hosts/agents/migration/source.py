@@ -151,11 +151,11 @@ class MigrationSource:
         until = self._now() + self._group.seconds(timeout)
         is_fresh = False
         while True:
-            record = self._directory.look(name)
+            record = self._directory.lookup(name)
             if not is_fresh and (record is None or record.host == to):  # possibly a stale copy
                 is_fresh = True
                 await self._group.read_point("linearizable", max(0.0, until - self._now()))
-                record = self._directory.look(name)
+                record = self._directory.lookup(name)
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
             await self._find_host(record, to, until)
@@ -201,7 +201,7 @@ class MigrationSource:
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:
-            record = self._directory.look(str(name))
+            record = self._directory.lookup(str(name))
             if record is None or not self._lease.covers(record):
                 return None
             place = await self._from_here(
@@ -332,7 +332,7 @@ class MigrationSource:
                 )
             except Refused:  # the epoch changed: the move happened, or the agent died
                 await asyncio.sleep(0)
-                now = self._directory.look(record.name)
+                now = self._directory.lookup(record.name)
                 if now is not None and now.host == row.id:
                     return now
                 break  # it may have been on the target meanwhile

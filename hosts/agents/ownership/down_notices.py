@@ -69,10 +69,10 @@ class DownNotices(Deliveries):
             await agent.on_down(*args)
             return
         call = "on_down", encode_call(args, {}, "on_down")
-        told = DurableMessage(
+        message = DurableMessage(
             self.now_ms(), holder.host_id, row.target, 0, *call, why=delivery.why_dead
         )
-        keep_dead_hook(self._context, turn, delivery, told.retried(_policy(type(agent))))
+        keep_dead_hook(self._context, turn, delivery, message.retried(_policy(type(agent))))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         try:

@@ -63,7 +63,7 @@ class _Detached:
 
 
 class Minority:
-    """The partition handling of one host. `look` is called a few times a second."""
+    """The partition handling of one host. `check` is called a few times a second."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class Minority:
 
     # --- losing the majority ----------------------------------------------------------------------
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check whether this host has lost or regained the majority, and update its agents."""
         if self._lease.valid() or not self._context.cut_off():
             if self._detached and not self._context.cut_off():
@@ -186,7 +186,7 @@ class Minority:
 
     def _report(self, one: _Detached) -> None:
         activation = one.activation
-        now = self._directory.look(activation.name)
+        now = self._directory.lookup(activation.name)
         self.kept.append(
             ApartReport(
                 activation.name,

@@ -88,7 +88,7 @@ class Balancer:
     def _plan(self) -> None:
         def on_time() -> None:
             self._plan()
-            self.look()
+            self.step_if_due()
 
         self._timer = self._group.scheduler.call_later(EVERY_S, on_time)
 
@@ -119,7 +119,7 @@ class Balancer:
             self._hot.clear()
         return now - self._calm_since >= CALM_S
 
-    def look(self) -> None:
+    def step_if_due(self) -> None:
         """Take the next step, if it is time for one."""
         if not self.calm or (self._task is not None and not self._task.done()):
             return
@@ -153,7 +153,7 @@ class Balancer:
         """Return the pool without the load of hosts that have been overloaded only briefly."""
         patient = self._hot
         self._hot = {view.id: patient.get(view.id, 0) + 1 for view in pool.views if view.overloaded}
-        early = {host for host, looks in self._hot.items() if looks < HOT_CHECKS}
+        early = {host for host, checks in self._hot.items() if checks < HOT_CHECKS}
         return pool.without_load(early) if early else pool
 
     def _movable(self, pool: HostPool, counts: Counts) -> Mapping[str, list[MovableAgent]]:

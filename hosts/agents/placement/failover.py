@@ -111,7 +111,7 @@ class Replacer:
             self._group.lasting.succeeded(PLACEMENT)
         elif self._leads_since is None:
             self._leads_since = self._group.clock.monotonic()
-            self.look()
+            self.check()
 
     def on_peer(self, peer: str, *, up: bool) -> None:
         if up:
@@ -119,7 +119,7 @@ class Replacer:
         else:
             self._up_at.pop(peer, None)
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Start a full pass now, because leases ended, or hosts joined or gained capacity."""
         self._futile_passes = 0
         self._check_within(0.0, everything=True)

@@ -72,7 +72,7 @@ class LoadMeter:
         self._on_notification = on_notification
         self._reports: dict[str, Report] = {}
         self._lag_s = 0.0
-        self._look: Timer | None = None
+        self._sample_timer: Timer | None = None
         self._tell: Timer | None = None
         self._counts = dict.fromkeys(("told", "not_told", "heard"), 0)
 
@@ -86,10 +86,10 @@ class LoadMeter:
             self._tell = self._scheduler.call_later(0.0, self._on_tell)
 
     def stop(self) -> None:
-        for timer in (self._look, self._tell):
+        for timer in (self._sample_timer, self._tell):
             if timer is not None:
                 timer.cancel()
-        self._look = self._tell = None
+        self._sample_timer = self._tell = None
 
     # --- measuring --------------------------------------------------------------------------------
 
@@ -101,7 +101,7 @@ class LoadMeter:
             self._lag_s = max(late_s, self._lag_s * LAG_FADES)
             self._plan_check()
 
-        self._look = self._scheduler.call_later(LAG_CHECK_S, on_check)
+        self._sample_timer = self._scheduler.call_later(LAG_CHECK_S, on_check)
 
     def _measure(self, part: float) -> None:
         reading: LoadSample = self._probe()
@@ -129,8 +129,8 @@ class LoadMeter:
         members = self._members()
         for peer in members:
             if peer != self._id:
-                told = self._send(peer, message, Lane.NORMAL)
-                self._counts["told" if told else "not_told"] += 1
+                was_sent = self._send(peer, message, Lane.NORMAL)
+                self._counts["told" if was_sent else "not_told"] += 1
         for gone in set(self._reports) - set(members) - {self._id}:
             del self._reports[gone]
         self._on_notification()

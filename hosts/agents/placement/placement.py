@@ -120,14 +120,14 @@ class Placement:
         self.replacer.on_changes(changes)
 
     def on_leases_gone(self) -> None:
-        self.replacer.look()
+        self.replacer.check()
 
     def on_hosts(self) -> None:
-        self.replacer.look()
+        self.replacer.check()
 
     def on_snapshot_installed(self) -> None:
         self.occupancy.start()
-        self.replacer.look()
+        self.replacer.check()
 
     def on_leader(self) -> None:
         self.replacer.on_leader()

@@ -22,7 +22,7 @@ def keep_dead_hook(
     context: AgentContext,
     turn: Turn,
     delivery: Delivery,
-    told: DurableMessage,
+    message: DurableMessage,
     *,
     repeats: bool = False,
 ) -> None:
@@ -38,19 +38,19 @@ def keep_dead_hook(
     """
     holder: Any = turn.activation
     digest = blake2b(f"{holder.life}*{delivery.key}*{repeats}".encode(), digest_size=10).hexdigest()
-    line = f"{holder.name}*{told.method}.{digest}*"
+    line = f"{holder.name}*{message.method}.{digest}*"
     key = f"{line}{delivery.due_ms:016x}"
     for row in context.group.machine.kv_rows(line, TOLD) if repeats else ():
         earlier = read_told(row.value)
         if earlier is not None and earlier.why:
-            key, told, delivery.is_logged = row.key, told._replace(at_ms=earlier.at_ms), True
+            key, message, delivery.is_logged = row.key, message._replace(at_ms=earlier.at_ms), True
             break
     buffer = holder.state.begin(turn)
-    buffer.add_row(DEAD, dead_key(told, key), b"")
-    buffer.add_row(TOLD, key, told.encode())
+    buffer.add_row(DEAD, dead_key(message, key), b"")
+    buffer.add_row(TOLD, key, message.encode())
     if not delivery.is_logged:
         delivery.is_logged = True
         context.on_problem(
-            f"agent {holder.name!r}: {told.method} for {delivery.key!r} failed {delivery.failures} "
-            f"times and is now a dead letter: {told.why}"
+            f"agent {holder.name!r}: {message.method} for {delivery.key!r} failed "
+            f"{delivery.failures} times and is now a dead letter: {message.why}"
         )

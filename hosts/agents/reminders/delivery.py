@@ -25,7 +25,7 @@ from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key, Schedule
 from quorate.hosts.agents.reminders.fairness import SLOT_S, FairQueue
 from quorate.hosts.agents.reminders.host import DeliveryHost
-from quorate.hosts.agents.reminders.retries import said, undelivered_ms
+from quorate.hosts.agents.reminders.retries import describe_error, undelivered_ms
 from quorate.hosts.model.crashes import key_of
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX
 from quorate.hosts.model.turn import Turn, current_turn
@@ -148,9 +148,9 @@ class Deliveries:
     def _check_soon(self) -> None:
         if not self._soon and not self._stopped:
             self._soon = True
-            self._group.scheduler.call_soon(self._look)
+            self._group.scheduler.call_soon(self._deliver_due)
 
-    def _look(self) -> None:
+    def _deliver_due(self) -> None:
         self._soon = False
         if self._timer is not None:
             self._timer.cancel()
@@ -204,11 +204,13 @@ class Deliveries:
         group, at_ms = self._group, self.schedule.next_at_ms()
         left_s = math.inf if at_ms is None else (at_ms - self.now_ms()) / 1000
         if not self._this_host.valid() and (left_s <= 0 or self._queue.is_blocked):
-            self._timer = group.scheduler.call_later(NO_LEASE_CHECK_S, self._look)
+            self._timer = group.scheduler.call_later(NO_LEASE_CHECK_S, self._deliver_due)
         elif self._queue.is_blocked:
-            self._timer = group.scheduler.call_later(min(SLOT_S, max(0.001, left_s)), self._look)
+            self._timer = group.scheduler.call_later(
+                min(SLOT_S, max(0.001, left_s)), self._deliver_due
+            )
         elif at_ms is not None:
-            self._timer = group.timers.call_at(at_ms, self._look)
+            self._timer = group.timers.call_at(at_ms, self._deliver_due)
 
     # --- attempts ---------------------------------------------------------------------------------
 
@@ -286,7 +288,7 @@ class Deliveries:
             try:
                 await delivery.guard.start()
             except TooManyCrashes as error:
-                self.give_up(delivery, said(error))
+                self.give_up(delivery, describe_error(error))
         attempt.turn = current_turn.get()
         await self._run(delivery, agent)
 
@@ -349,7 +351,7 @@ class Deliveries:
             )
         delivery.failures, delivery.troubles = failures, 0
         if wait_s is None:
-            self.give_up(delivery, said(error))
+            self.give_up(delivery, describe_error(error))
         self.schedule.again(delivery, resume_ms)
 
     def give_up(self, delivery: Delivery, why: str) -> None:

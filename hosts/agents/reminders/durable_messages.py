@@ -76,7 +76,7 @@ class DurableMessages(Deliveries):
 
     # --- events -----------------------------------------------------------------------------------
 
-    def on_applied(self, changes: Iterable[Change], told: Sequence[str]) -> None:
+    def on_applied(self, changes: Iterable[Change], message_keys: Sequence[str], /) -> None:
         """Handle the binding changes and the stored messages of an applied log entry."""
         placed_here = self._this_host.placed_here
         if changes:
@@ -88,7 +88,7 @@ class DurableMessages(Deliveries):
             ]
             if came and self._group.machine.kv_range(ns=TOLD, limit=1):
                 self._load_again(came)
-        for key in told:
+        for key in message_keys:
             name, line = target_of(key), line_of(key)
             if key <= self._over.get(line, ""):
                 del self._over[line]  # a dead letter was retried
@@ -147,14 +147,14 @@ class DurableMessages(Deliveries):
             start = line[:-1] + NEXT_AGENT
         return found
 
-    def _told(self, key: Key) -> DurableMessage | None:
+    def _read_message(self, key: Key) -> DurableMessage | None:
         """Return the stored message, or None if it is not pending."""
         record = self._group.machine.kv_get(str(key), TOLD)
-        told = None if record is None else read_told(record.value)
-        return None if told is None or told.why else told
+        message = None if record is None else read_told(record.value)
+        return None if message is None or message.why else message
 
     def _due(self, name: str, key: Key) -> int | None:
-        return None if self._told(key) is None else AT_ONCE_MS
+        return None if self._read_message(key) is None else AT_ONCE_MS
 
     # --- handling ---------------------------------------------------------------------------------
 
@@ -165,26 +165,26 @@ class DurableMessages(Deliveries):
         activation: Any = turn.activation
         await activation.state.settled()
         key = str(delivery.key)
-        told = self._told(key)
-        if told is None:
+        message = self._read_message(key)
+        if message is None:
             return  # handled by an earlier turn whose outcome was unknown
         buffer = activation.state.begin(turn)
         if delivery.why_dead:
-            buffer.add_row(DEAD, dead_key(told, key), b"")
-            buffer.add_row(TOLD, key, told._replace(why=delivery.why_dead).encode())
+            buffer.add_row(DEAD, dead_key(message, key), b"")
+            buffer.add_row(TOLD, key, message._replace(why=delivery.why_dead).encode())
             return
-        if hook := hook_of(key, told):
-            await _call_hook(turn, agent, hook, told, delivery.failures)
-        elif told.method not in activation.cls.methods and self._is_recent(told):
+        if hook := hook_of(key, message):
+            await _call_hook(turn, agent, hook, message, delivery.failures)
+        elif message.method not in activation.cls.methods and self._is_recent(message):
             raise NotCommitted(
-                f"the agent has no method {told.method!r}; waiting for a deployment that adds it"
+                f"the agent has no method {message.method!r}; waiting for a deployment that adds it"
             )
         else:
-            await _call_method(turn, agent, key, told)
+            await _call_method(turn, agent, key, message)
         buffer.add_row(TOLD, key, None)
 
-    def _is_recent(self, told: DurableMessage) -> bool:
-        return self.now_ms() - told.at_ms < NOBODY_S * 1000
+    def _is_recent(self, message: DurableMessage) -> bool:
+        return self.now_ms() - message.at_ms < NOBODY_S * 1000
 
     def _refresh(self, delivery: Delivery) -> None:
         had = self.schedule.has(delivery)
@@ -198,10 +198,12 @@ class DurableMessages(Deliveries):
             self._add_next(delivery.name, line_of(key))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
-        told = self._told(delivery.key)
-        if told is None:
+        message = self._read_message(delivery.key)
+        if message is None:
             return None
-        return stored_retry(told.tries, told.delay_ms, told.delay_max_ms, told.on, error)
+        return stored_retry(
+            message.tries, message.delay_ms, message.delay_max_ms, message.on, error
+        )
 
     # --- cleanup ----------------------------------------------------------------------------------
 
@@ -253,26 +255,26 @@ class DurableMessages(Deliveries):
     async def _tidy_messages(self, name: str, lives: bool) -> None:
         over: list[str] = []
         for row in self._rows(f"{name}*", ""):
-            told = read_told(row.value)
-            if told is None:
+            message = read_told(row.value)
+            if message is None:
                 over.append(row.key)
             elif lives:
                 break
-            elif not told.why and not self._is_recent(told):
-                await self._dead_letter(row, told, f"agent {name!r} does not exist")
+            elif not message.why and not self._is_recent(message):
+                await self._dead_letter(row, message, f"agent {name!r} does not exist")
             if len(over) == HANDLED_ROWS:
                 break
         await self._delete(over)
 
-    async def _dead_letter(self, row: KvRecord, told: DurableMessage, why: str) -> None:
+    async def _dead_letter(self, row: KvRecord, message: DurableMessage, why: str) -> None:
         """Make a message a dead letter, unless it was handled meanwhile."""
-        dead = told._replace(why=why)
+        dead = message._replace(why=why)
         written = codec.dumps([read_stamped(row.value)[0] + 1, dead.encode()])
         command = commands.txn(
             [commands.compare(row.key, "version", "=", row.version, ns=TOLD)],
             [
                 commands.put(row.key, written, ns=TOLD),
-                commands.put(dead_key(told, row.key), codec.dumps([0, b""]), ns=DEAD),
+                commands.put(dead_key(message, row.key), codec.dumps([0, b""]), ns=DEAD),
             ],
         )
         with self._context.lasting.attempt(CLEANUP):
@@ -284,8 +286,8 @@ class DurableMessages(Deliveries):
         rows = self._group.machine.kv_range(ns=DEAD, limit=most + HANDLED_ROWS)
         for row in rows[: max(0, len(rows) - most)]:
             record = self._group.machine.kv_get(key := row.key.partition("*")[2], TOLD)
-            told = None if record is None else read_told(record.value)
-            if record is None or told is None or not told.why:  # it was retried
+            message = None if record is None else read_told(record.value)
+            if record is None or message is None or not message.why:  # it was retried
                 await self._delete((), (row.key,))
                 continue
             command = commands.txn(
@@ -304,26 +306,26 @@ class DurableMessages(Deliveries):
         for row in machine.kv_range(ns=DEAD, limit=self._context.settings.dead_letters_max):
             key = row.key.partition("*")[2]
             record = machine.kv_get(key, TOLD)
-            told = None if record is None else read_told(record.value)
-            if record is None or told is None or not told.why:
+            message = None if record is None else read_told(record.value)
+            if record is None or message is None or not message.why:
                 continue
-            kind = hook_of(key, told) or "tell"
-            sender = "client" if line_of(key).endswith("*client*") else told.sender
-            at = self._group.time.to_wall_ms(told.at_ms) / 1000
-            letter = DeadLetter(at, target_of(key), told.method, kind, sender, told.why)
+            kind = hook_of(key, message) or "tell"
+            sender = "client" if line_of(key).endswith("*client*") else message.sender
+            at = self._group.time.to_wall_ms(message.at_ms) / 1000
+            letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
             again = partial(self._again, row.key)
             # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
             id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
-            found.append(KeptLetter.of(letter, id_, told.body, again))
+            found.append(KeptLetter.of(letter, id_, message.body, again))
         return found
 
     async def _again(self, listed: str) -> None:
         key = listed.partition("*")[2]
         record = self._group.machine.kv_get(key, TOLD)
-        told = None if record is None else read_told(record.value)
-        if record is None or told is None or not told.why:
+        message = None if record is None else read_told(record.value)
+        if record is None or message is None or not message.why:
             raise Refused(f"the message to agent {target_of(key)!r} is no longer a dead letter")
-        data = codec.dumps([read_stamped(record.value)[0] + 1, told._replace(why="").encode()])
+        data = codec.dumps([read_stamped(record.value)[0] + 1, message._replace(why="").encode()])
         command = commands.txn(
             [commands.compare(key, "version", "=", record.version, ns=TOLD)],
             [commands.put(key, data, ns=TOLD), commands.delete(listed, DEAD)],
@@ -333,12 +335,12 @@ class DurableMessages(Deliveries):
             raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
 
 
-async def _call_method(turn: Turn, agent: AgentHooks, key: str, told: DurableMessage) -> None:
+async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: DurableMessage) -> None:
     activation: Any = turn.activation
-    turn.message.sender = Sender(told.host, told.sender, told.epoch)
-    turn.level = told.level
-    method = activation.cls.method(told.method)
-    args, kwargs = decode_call(told.body)
+    turn.message.sender = Sender(message.host, message.sender, message.epoch)
+    turn.level = message.level
+    method = activation.cls.method(message.method)
+    args, kwargs = decode_call(message.body)
     if method.signature is not None:
         args, kwargs = method.signature.read(args, kwargs)
     if method.durable is None:
@@ -346,20 +348,20 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, told: DurableMes
         turn.in_user_code = True
         if method.timeout_s is not None:
             turn.until = turn.started_at + method.timeout_s
-    with working(activation, method.name, told.carried, fitting_id(key)):
+    with working(activation, method.name, message.carried, fitting_id(key)):
         answer = method.function(agent, *args, **kwargs)
         if method.waits:
             await answer
 
 
 async def _call_hook(
-    turn: Turn, agent: AgentHooks, hook: str, told: DurableMessage, failures: int
+    turn: Turn, agent: AgentHooks, hook: str, message: DurableMessage, failures: int
 ) -> None:
     """Run the hook of a dead letter that was retried; see `dead_letters.py`."""
-    args, more = decode_call(told.body)
+    args, more = decode_call(message.body)
     if hook == "reminder":
         fired = Fired(args[0], more["due_ms"] / 1000, more["missed"], failures)
-        await fire(turn, agent, fired, args[1], told.carried)
+        await fire(turn, agent, fired, args[1], message.carried)
     else:
         turn.in_user_code = True
         await agent.on_down(*args)

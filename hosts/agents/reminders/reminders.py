@@ -17,8 +17,7 @@ from quorate.core.errors import UsageError
 from quorate.core.machine.records import Reminder
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tracing import Carried
-from quorate.hosts.agents.reminders import due_times as due
-from quorate.hosts.agents.reminders import metadata
+from quorate.hosts.agents.reminders import due_times, metadata
 from quorate.hosts.agents.reminders.dead_letters import keep_dead_hook
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
@@ -90,13 +89,15 @@ class Reminders(Deliveries):
         `LimitExceeded`.
         """
         turn = open_turn(activation, "remind()")
-        wanted = due.plan(self.now_ms(), after=after, at=at, every=every)
+        wanted = due_times.plan(self.now_ms(), after=after, at=at, every=every)
         if at is not None:
             wanted = wanted._replace(due_ms=max(0, self._group.time.from_wall_ms(wanted.due_ms)))
-        encoded = due.encode_data(due.check_id(id_), data)
+        encoded = due_times.encode_data(due_times.check_id(id_), data)
         policy = retry_of(retry)
         present = self._shown(activation.name, id_, turn.marks)
-        if present is not None and due.stands_already(present, wanted, encoded, at=at is not None):
+        if present is not None and due_times.stands_already(
+            present, wanted, encoded, at=at is not None
+        ):
             if not metadata.has_retry(self._group, turn, present, policy):
                 metadata.keep(self._group, activation, turn, present, policy)
             return
@@ -107,7 +108,7 @@ class Reminders(Deliveries):
     async def forget(self, activation: Activation, id_: str) -> None:
         """Cancel a reminder, if it exists, in this turn's commit. Raises `UsageError`."""
         turn = open_turn(activation, "forget()")
-        if self._shown(activation.name, due.check_id(id_), turn.marks) is None:
+        if self._shown(activation.name, due_times.check_id(id_), turn.marks) is None:
             return
         _mark(turn.marks, ["forget", id_])
         turn.on_closed.append(lambda: self._load_again((activation.name,)))
@@ -184,7 +185,7 @@ class Reminders(Deliveries):
         row = self._group.machine.reminder(delivery.name, str(delivery.key))
         if turn is None or row is None:
             raise UsageError("a reminder must fire in a turn")
-        later = due.after_firing(row, self.now_ms())
+        later = due_times.after_firing(row, self.now_ms())
         turn.marks.append(["reminded", row.id, row.due_ms, later.due_ms])
         holder, wall_ms = turn.activation, self._group.time.to_wall_ms(row.due_ms)
         brought = metadata.kept(self._group, holder, row)
@@ -200,11 +201,11 @@ class Reminders(Deliveries):
             data = codec.read_value(row.data, "reminder", row.id) if row.data else None
         body = encode_call((row.id, data), {"due_ms": wall_ms, "missed": later.missed}, "")
         tries, delay_ms, max_ms, on = metadata.retry_of(self._group, holder.name, row)
-        told = DurableMessage(
+        message = DurableMessage(
             *(self.now_ms(), holder.host_id, holder.name, holder.epoch, "on_reminder", body, None),
             *(tries, delay_ms, max_ms, delivery.why_dead, brought, on),
         )
-        keep_dead_hook(self._context, turn, delivery, told, repeats=bool(row.period_ms))
+        keep_dead_hook(self._context, turn, delivery, message, repeats=bool(row.period_ms))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         row = self._group.machine.reminder(delivery.name, str(delivery.key))

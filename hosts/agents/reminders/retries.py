@@ -34,7 +34,7 @@ def stored_retry(tries: int, delay_ms: int, max_ms: int, on: str, error: BaseExc
     )
 
 
-def said(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     """Return the class and the text of an error. The text of an `AgentError` includes its class."""
     text = text_of(error)
     return text if isinstance(error, AgentError) else f"{type(error).__name__}: {text}"

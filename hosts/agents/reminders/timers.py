@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import clock, tracing
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
-from quorate.hosts.agents.reminders.retries import said
+from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model.log_context import working
 
 if TYPE_CHECKING:
@@ -148,7 +148,7 @@ class Timers:
         if error is not None and not isinstance(error, Fenced):
             self._counts["failed"] += 1
             self._context.on_problem(
-                f"agent {timer.activation.name!r}: a timer raised {said(error)}"
+                f"agent {timer.activation.name!r}: a timer raised {describe_error(error)}"
             )
         if timer.over:
             return

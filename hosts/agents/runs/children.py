@@ -105,7 +105,7 @@ class Children:
 
     def link(self, name: str) -> Link | None:
         """Return the stored link with this name."""
-        return child_links.link_of(self.journal.look(LINK + name))
+        return child_links.link_of(self.journal.reload_step(LINK + name))
 
     @cached_property
     def _names(self) -> dict[tuple[str, str], set[str]]:

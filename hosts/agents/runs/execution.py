@@ -21,7 +21,7 @@ from quorate.core.errors import (
     TooManyCrashes,
 )
 from quorate.core.tasks import shield
-from quorate.hosts.agents.reminders.retries import said
+from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.agents.runs.child_links import open_children
 from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps
 from quorate.hosts.agents.runs.continue_as_new import start_next_generation
@@ -118,7 +118,9 @@ class RunExecution:
             self._stop()
             raise
         except Exception as error:
-            self._context.on_problem(f"run {self.id!r} cannot continue on this host: {said(error)}")
+            self._context.on_problem(
+                f"run {self.id!r} cannot continue on this host: {describe_error(error)}"
+            )
         self._stop()
         if not self._left:
             self._on_over(self)
@@ -266,7 +268,7 @@ class RunExecution:
         elif self._unfinished:
             text += self._unfinished
         elif error is not None and not isinstance(error, asyncio.CancelledError):
-            text += f"; it ended with {said(error)}"
+            text += f"; it ended with {describe_error(error)}"
         return Cancelled(text)
 
     def _failed(self, body: Body, outcome: Outcome, error: QuorateError) -> RunRow:

@@ -213,10 +213,10 @@ class StepOutput:
         if self._same < len(self._before) and self._before[self._same] == piece:
             self._same += 1
             return
-        self._part_ways()
+        self._drop_unrepeated()
         await self._pieces.add(self._step, piece)
 
-    def _part_ways(self) -> None:
+    def _drop_unrepeated(self) -> None:
         if self._same < len(self._before):
             del self._before[self._same :]
             self._pieces.replace(self._step, self._before)
@@ -224,5 +224,5 @@ class StepOutput:
     async def finish(self) -> None:
         """After a successful attempt, retract the step's other items and commit the rest."""
         if self.spoke:
-            self._part_ways()
+            self._drop_unrepeated()
             await self._pieces.wait_kept()

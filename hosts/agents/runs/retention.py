@@ -288,9 +288,9 @@ class OrphanedRuns(RunCleanup):
         if self._term != machine.applied_term:
             self._term = machine.applied_term
             self._gone.clear()
-            await self._look_at(self._agents_with_runs())
+            await self._check_agents(self._agents_with_runs())
         suspects, self._suspects = self._suspects, {}
-        await self._look_at(suspects)
+        await self._check_agents(suspects)
         await self._fail_runs([name for name, at in self._gone.items() if now - at > NOBODY_S])
         await self._review()
 
@@ -307,7 +307,7 @@ class OrphanedRuns(RunCleanup):
             machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=1)
         )
 
-    async def _look_at(self, names: Iterable[str]) -> None:
+    async def _check_agents(self, names: Iterable[str]) -> None:
         for count, name in enumerate(names, 1):
             if self._has_orphans(name):
                 self._gone.setdefault(name, self._group.clock.monotonic())

@@ -190,7 +190,7 @@ class Runs:
         until = now() + left_s
         if is_timed:  # a host that has just started does not know the time yet
             await self._group.read_time_ms(left_s)
-        if call.known.starts is not None and self._directory.look(call.agent) is None:
+        if call.known.starts is not None and self._directory.lookup(call.agent) is None:
             await call.known.starts(until)
         return max(0.0, until - now())
 

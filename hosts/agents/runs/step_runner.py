@@ -310,7 +310,7 @@ class StepWork:
         async def work(_: object) -> None:
             nonlocal began, in_doubt
             await activation.state.settled()
-            if self._journal.look(name) is not None:
+            if self._journal.reload_step(name) is not None:
                 return  # done by an earlier turn whose outcome was unknown
             in_doubt = False
             job.discard_row()
@@ -343,7 +343,7 @@ class StepWork:
             if not in_doubt:
                 job.stop = partial(_tell, ended, None)  # its turn will do nothing
             error, job.stop = await ended, None
-            if error is None and (row := self._journal.look(name)) is not None:
+            if error is None and (row := self._journal.reload_step(name)) is not None:
                 return row
             passing = isinstance(error, Unavailable) and (
                 in_doubt or out_of_reach.get(error) == activation.name

@@ -208,7 +208,7 @@ class Waits:
     def on_messages(self, keys: Iterable[str] | None) -> None:
         """Messages were stored under these keys, or with None under unknown ones."""
         self._changed_names.update(dict.fromkeys(self.mailbox.read(keys)))
-        self.look()
+        self.check()
 
     def name(self, request: Request) -> str:
         """Return the name of the wait's row, which it gets when it first needs one."""
@@ -261,11 +261,11 @@ class Waits:
         at = min(self._by_clock.first(), self._to_record.first())
         if at < math.inf:
             delay_s = max(0.001, at - now)
-            self._timers.append(self._loop.call_later(delay_s, self.look, context=Context()))
+            self._timers.append(self._loop.call_later(delay_s, self.check, context=Context()))
         if (at_ms := self._by_cluster_time.first()) < math.inf:  # it can jump, after downtime
-            self._timers.append(self._cluster_timers.call_at(int(at_ms), self.look))
+            self._timers.append(self._cluster_timers.call_at(int(at_ms), self.check))
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Have `poll` called soon."""
         self.needs_poll = True
         self._wake()

@@ -144,13 +144,13 @@ class AgentState(TypedKeys):
     async def _put(self, key: str, value: bytes | None, options: Any) -> TurnReceipt:
         full = self._keys.full(key)
         buffer = self._writing(key)
-        wanted = asked(options, self._level(), key, crdt=False)
-        if wanted.level == "strong":
+        requested = asked(options, self._level(), key, crdt=False)
+        if requested.level == "strong":
             self._refuse_degraded(key)
         if not self._progress.core.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         self._reads.refuse_crdt(full)
-        return buffer.put_any_size(full, value, wanted)
+        return buffer.put_any_size(full, value, requested)
 
     async def update(
         self,
@@ -184,20 +184,20 @@ class AgentState(TypedKeys):
         """
         full = self._keys.full(key)
         buffer = self._writing(key)
-        wanted = asked(options, self._level(), key, crdt=False)
-        if wanted.level == "strong":
+        requested = asked(options, self._level(), key, crdt=False)
+        if requested.level == "strong":
             self._refuse_degraded(key)
         until = self._plane.until(options.get("timeout"))
         await self._reads.bring(full, until)
         self._reads.refuse_crdt(full)
-        strong_only = not starts_from_newest(start_from) and wanted.level == "strong"
+        strong_only = not starts_from_newest(start_from) and requested.level == "strong"
         level = "linearizable" if strong_only else "local"
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
         data = codec.encode_value(applied(fn, decoded(view, default, what), what))
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
-        return buffer.put_any_size(full, data, wanted)
+        return buffer.put_any_size(full, data, requested)
 
     async def cas(self, key: str, value: Any, *, version: int) -> TurnReceipt:
         """Compare and swap: make a strong write only if the key has the given version.
@@ -233,8 +233,8 @@ class AgentState(TypedKeys):
         view = await self._reads.view(full, "linearizable", buffer, None, until)
         present = view.version.seq if view.version is not None and view.exists else 0
         if version != present:
-            found = f"{self._keys.what(full)} has version {present}, not {version}"
-            raise CompareFailed(f"{found}; nothing was written", present)
+            mismatch = f"{self._keys.what(full)} has version {present}, not {version}"
+            raise CompareFailed(f"{mismatch}; nothing was written", present)
         self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, Requested("strong"))
 
@@ -262,11 +262,11 @@ class AgentState(TypedKeys):
         """
         full = self._keys.full(key)
         buffer = self._writing(key)
-        wanted = asked(options, self._level(), key, crdt=True)
+        requested = asked(options, self._level(), key, crdt=True)
         if not self._progress.core.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         state = self._reads.state_of(full, kind)
-        return buffer.operate(full, kind, op, args, state, wanted)
+        return buffer.operate(full, kind, op, args, state, requested)
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -303,10 +303,10 @@ class AgentState(TypedKeys):
             Unavailable: The value could not be read at the requested level in time.
         """
         if type is not None:
-            found = await self.get(key, default=typed.MISSING, **options)
-            if found is typed.MISSING:
+            stored = await self.get(key, default=typed.MISSING, **options)
+            if stored is typed.MISSING:
                 return default
-            return typed.read(found, type, self._keys.what(self._keys.full(key)))
+            return typed.read(stored, type, self._keys.what(self._keys.full(key)))
         full = self._keys.full(key)
         view = await self._view(full, key, options, crdt=False)
         if view.conflict:

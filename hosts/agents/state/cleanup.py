@@ -249,14 +249,14 @@ class StateSweeper:
 
     async def _check_strong(self, before: int, alive: set[int], dead: set[str]) -> None:
         """Scan the strong plane, reading one key of each scope."""
-        start, looked = "", 0
+        start, scanned = "", 0
         while page := self._context.group.machine.kv_range(start=start, ns=NAMESPACE, limit=1):
             scope = page[0].key.partition("/")[0]
             if is_left(scope, before, alive):
                 dead.add(scope)
             start = scope + _AFTER_SLASH
-            looked += 1
-            if looked % SCOPES_A_STEP == 0:
+            scanned += 1
+            if scanned % SCOPES_A_STEP == 0:
                 await asyncio.sleep(PAUSE_S)
 
     async def _check_local(self, before: int, alive: set[int], dead: set[str]) -> None:

@@ -58,7 +58,7 @@ and once it is on disk.
 """
 
 
-def is_told(row: Row) -> bool:
+def is_message(row: Row) -> bool:
     """Return whether a row is a message. Messages come last in a commit."""
     return row[0] == TOLD
 
@@ -132,10 +132,10 @@ class Committer:
                 self.on_step("local")
                 await plane.durable.wait(update.seq, until)
                 self.on_step("held")
-                return self._filled(buffer, None, update, plane.me)
+                return self._fill_receipt(buffer, None, update, plane.me)
         if not has_local and not is_strong:
-            return self._filled(buffer, None, None, plane.me)
-        used = await quota.look(progress, buffer)
+            return self._fill_receipt(buffer, None, None, plane.me)
+        used = await quota.check_usage(progress, buffer)
         if buffer.sessions:
             await self._catch_up(buffer, until)
         if has_local:
@@ -148,15 +148,15 @@ class Committer:
         if is_strong:
             await self._pause.enter(until)
         try:
-            committed, update = await self._written(buffer, used, marks, until)
+            committed, update = await self._write(buffer, used, marks, until)
         finally:
             if is_strong:
                 self._pause.leave()
-        replicas = await self._held(buffer, update, until)
+        replicas = await self._wait_durable(buffer, update, until)
         self.on_step("held")
-        return self._filled(buffer, committed, update, replicas)
+        return self._fill_receipt(buffer, committed, update, replicas)
 
-    async def _written(
+    async def _write(
         self, buffer: TurnBuffer, used: quota.StateUsage, marks: Sequence[Mark], until: float
     ) -> tuple[Committed | None, Update | None]:
         """Write the strong part and then the local part. Either may be empty."""
@@ -167,12 +167,12 @@ class Committer:
             local = apply.local_part(self._core, buffer, mark, again=is_strong)
         if is_strong:
             self.on_step("asked")
-            committed = await self._strongly(buffer, local, marks, until)
+            committed = await self._commit_strong(buffer, local, marks, until)
             progress.usage.strong = used.strong
             progress.usage.wrote(used.sizes)
             self.on_step("strong")
         if local is not None:
-            update = await self._locally(buffer, local, committed, until)
+            update = await self._apply_local(buffer, local, committed, until)
         return committed, update
 
     # --- preconditions ----------------------------------------------------------------------------
@@ -213,7 +213,7 @@ class Committer:
         buffer.strong.update(references)
         buffer.uploads += tuple(references.values())
 
-    async def _strongly(
+    async def _commit_strong(
         self, buffer: TurnBuffer, local: LocalPart | None, marks: Sequence[Mark], until: float
     ) -> Committed:
         progress, plane = self._progress, self._plane
@@ -236,7 +236,7 @@ class Committer:
             stamps = {key: stamp for _, key, _, stamp in writes}
             redo = await plan_redo(progress, local, stamps, until)
             writes += ([NAMESPACE, key, data, self._stamp()] for key, data in redo.writes)
-        for ns, key, value in sorted(buffer.rows, key=is_told):
+        for ns, key, value in sorted(buffer.rows, key=is_message):
             writes.append([ns, key, value, 0])
         left_s = until - plane.clock.monotonic()
         if left_s <= 0:
@@ -248,10 +248,10 @@ class Committer:
             )
         except QuorateError as error:
             if error.outcome != "not_applied":
-                self._lose_sight()
+                self._mark_unknown()
             raise
         except asyncio.CancelledError:
-            self._lose_sight()
+            self._mark_unknown()
             raise
         finally:
             self.is_sending = False
@@ -260,13 +260,13 @@ class Committer:
         progress.committed(done.index)
         return done
 
-    def _lose_sight(self) -> None:
+    def _mark_unknown(self) -> None:
         self._progress.unknown = True
         self._progress.usage.sizes.clear()
 
     # --- the local part ---------------------------------------------------------------------------
 
-    async def _locally(
+    async def _apply_local(
         self, buffer: TurnBuffer, local: LocalPart, committed: Committed | None, until: float
     ) -> Update | None:
         """Apply the local part. Returns None if it was deferred, to be replayed from `~redo`."""
@@ -285,7 +285,7 @@ class Committer:
             if committed is None:
                 raise
             progress.redo_due = True
-            await self._later(until)
+            await self._redo_local(until)
             return None
         update = progress.apply(local, self._deps(buffer))
         deleted_values.on_applied(progress, local.puts)
@@ -296,7 +296,7 @@ class Committer:
         self.on_step("local")
         return update
 
-    async def _later(self, until: float) -> None:
+    async def _redo_local(self, until: float) -> None:
         try:
             await self._settling.settle(until)
         except QuorateError as error:
@@ -322,21 +322,23 @@ class Committer:
 
     # --- disks ------------------------------------------------------------------------------------
 
-    async def _held(
+    async def _wait_durable(
         self, buffer: TurnBuffer, update: Update | None, until: float
     ) -> tuple[str, ...]:
         plane = self._plane
         if update is None:
             return plane.me
         if buffer.wait_for > 1:
-            return await self._held_by_others(buffer.wait_for, update, until)
+            return await self._wait_replicated(buffer.wait_for, update, until)
         if buffer.durable:
             await plane.durable.wait(update.seq, until)
         else:
             await plane.breathe()
         return plane.me
 
-    async def _held_by_others(self, wait_for: int, update: Update, until: float) -> tuple[str, ...]:
+    async def _wait_replicated(
+        self, wait_for: int, update: Update, until: float
+    ) -> tuple[str, ...]:
         plane, name, key = self._plane, self._core.name, self._progress.keys.turns
 
         def holders() -> list[str]:
@@ -351,7 +353,7 @@ class Committer:
             )
         return tuple(holders())
 
-    def _filled(
+    def _fill_receipt(
         self,
         buffer: TurnBuffer,
         committed: Committed | None,
@@ -368,8 +370,8 @@ class Committer:
         if committed is not None:
             receipt.term, receipt.index = committed.term, committed.index
             index = committed.index
-            for _, one in committed.written:
-                stamp = max(stamp, one)
+            for _, written_stamp in committed.written:
+                stamp = max(stamp, written_stamp)
             if update is None:
                 receipt.replicas = plane.context.strong_holders(index)
         if update is not None:

@@ -220,7 +220,7 @@ class ActivationStrand:
         self._end = 0
         """The last committed number that was found."""
         self._last_stamp = 0
-        self._is_told = False
+        self._is_announced = False
 
     async def append(self, event: Event, options: dict[str, Any], port: Any) -> Written:
         """Append an event in the current turn, assigning its strand, number and stamp."""
@@ -235,7 +235,7 @@ class ActivationStrand:
             found = await self._copies.find(event.event_id, None, None)
             if found is not None:
                 return Written(found, EventReceipt(True, (found.host,), None), True)
-        if not self._is_told:
+        if not self._is_announced:
             await self._tell(options.get("timeout"))
         number = self._next()
         self._last_stamp = self._port.stamp(self._last_stamp)
@@ -257,7 +257,7 @@ class ActivationStrand:
         if self.name not in strands:
             await self._port.add(self._keys.strands, self.name, {"timeout": timeout})
         elif self._port.turns.mine() is None or not self._is_new():
-            self._is_told = True
+            self._is_announced = True
 
     def _is_new(self) -> bool:
         buffer = self._port.turns.mine()

@@ -10,14 +10,14 @@ from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.event_logs import AgentKeys
 from quorate.hosts.agents.state.options import Requested
-from quorate.hosts.agents.state.quota import look
+from quorate.hosts.agents.state.quota import check_usage
 from quorate.hosts.model.turn import current_turn
 
 
 async def size_after_turn(state: AgentState) -> int:
     """In a turn: return the size of the state in bytes, with the turn's writes so far."""
     try:
-        used = await look(state._progress, state.begin(current_turn.get()))
+        used = await check_usage(state._progress, state.begin(current_turn.get()))
     except LimitExceeded:
         return max(state.used_bytes, state._progress.usage.bytes_max)
     return used.local + used.strong

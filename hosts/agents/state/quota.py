@@ -31,7 +31,7 @@ class StateUsage(NamedTuple):
     """The sizes of the keys that the turn writes strongly."""
 
 
-async def look(progress: Progress, buffer: TurnBuffer) -> StateUsage:
+async def check_usage(progress: Progress, buffer: TurnBuffer) -> StateUsage:
     """Return the size of the state after the turn. Raises `LimitExceeded`."""
     usage = progress.usage
     if not usage.known:

@@ -42,6 +42,6 @@ def word(text: str) -> str:
     return f"$'{line(quoted)}'"
 
 
-def say(text: str, *, error: bool = False, end: str = "\n") -> None:
+def echo(text: str, *, error: bool = False, end: str = "\n") -> None:
     """Print escaped text and flush."""
     print(lines(text), end=end, file=sys.stderr if error else sys.stdout, flush=True)
