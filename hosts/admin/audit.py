@@ -23,7 +23,7 @@ log = logging.getLogger("quorate.admin")
 orders = logging.getLogger("quorate.admin.orders")
 """The audit log. It defaults to INFO, so it is kept even if the application logs only warnings."""
 
-TRACE: web.AppKey[Trace] = web.AppKey("trace")
+TRACE: web.AppKey[AuditLog] = web.AppKey("trace")
 FIELDS: web.RequestKey[dict[str, Any]] = web.RequestKey("fields")
 """The key under which a request stores its parsed body fields."""
 LOGGED_FIELDS: Final = (
@@ -52,7 +52,7 @@ def _sometimes(what: str) -> LogThrottle[str]:
     )
 
 
-class Trace:
+class AuditLog:
     """The audit log and counters of one admin server. `logs_data` includes the `DATA_WRITES`."""
 
     def __init__(self, *, logs_data: bool = False) -> None:
@@ -64,7 +64,7 @@ class Trace:
         self._orders = self._refused = self._not_understood = 0
         self.http = logging.Logger("quorate.admin.http", logging.ERROR)
         """The HTTP server's logger, which gets a traceback for each malformed request."""
-        self.http.addHandler(_Into(self.not_understood))
+        self.http.addHandler(_ClientErrorFilter(self.not_understood))
 
     def order(self, request: web.Request, operation: str, who: str, end: object) -> None:
         """Count and log a write request. `who` describes the token, and `end` the result."""
@@ -103,7 +103,7 @@ class Trace:
         }
 
 
-class _Into(logging.Handler):
+class _ClientErrorFilter(logging.Handler):
     """Reduces client-caused errors to one line. Other errors are bugs and keep their traceback."""
 
     def __init__(self, write: Callable[[str], None]) -> None:

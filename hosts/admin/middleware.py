@@ -3,7 +3,7 @@
 Invariants: If tokens are configured, every operation that is not `open` needs a token with a
 sufficient role. Cross-origin browser requests are refused. Every request except a stream ends by
 its deadline. An exception becomes a problem with an `outcome`, which is `unknown` for an unexpected
-error in a write. Writes and refusals are logged through `Trace`.
+error in a write. Writes and refusals are logged through `AuditLog`.
 """
 
 from __future__ import annotations

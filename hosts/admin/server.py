@@ -21,7 +21,7 @@ from quorate.core.wire.address import join
 from quorate.core.wire.auth import ServerTls
 from quorate.core.wire.certificates import Certificates
 from quorate.hosts.admin import metrics, openapi, parsing, streams
-from quorate.hosts.admin.audit import TRACE, Trace
+from quorate.hosts.admin.audit import TRACE, AuditLog
 from quorate.hosts.admin.connections import ClientConnections
 from quorate.hosts.admin.idempotency import FINGERPRINTS, Fingerprints
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
@@ -67,7 +67,7 @@ def application(
     app.on_response_prepare.extend((name_trace, name_server))
     app[parsing.HOST] = host
     app[FINGERPRINTS] = Fingerprints(lambda: host.group)
-    trace = app[TRACE] = Trace(logs_data=host.settings.audit_data_writes)
+    trace = app[TRACE] = AuditLog(logs_data=host.settings.audit_data_writes)
     client_connections = app[CLIENT_CONNECTIONS] = ClientConnections(connections_max, monotonic)
     files = {} if certificates is None else {"certificates": certificates}
     app[metrics.COUNTS] = lambda: {

@@ -18,7 +18,7 @@ from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
-from quorate.hosts.agents.health.latency_targets import Goals
+from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.state_copies import Backups
@@ -212,7 +212,7 @@ class AgentComponents:
             vouch=self.calls.on_left,
         )
         self.backups = Backups(context)
-        self.goals = Goals(context, self.classes, topics.events.emit)
+        self.goals = LatencyTargets(context, self.classes, topics.events.emit)
         self.supervisor = HealthMonitor(context, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.local_runs.has]

@@ -35,7 +35,7 @@ from quorate.core.errors import (
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
-from quorate.hosts.agents.state.backup_barrier import Pause
+from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.backup.copies import Copies, Copy
 from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
@@ -94,7 +94,9 @@ def _size_bytes(rows: Any) -> int:
 class BackupHandler:
     """Answers the backup requests for one host, and owns its `copies`."""
 
-    def __init__(self, host: StoreHost, stores: Stores, pause: Pause, copies: Copies) -> None:
+    def __init__(
+        self, host: StoreHost, stores: Stores, pause: BackupBarrier, copies: Copies
+    ) -> None:
         self._host, self._stores, self._pause = host, stores, pause
         self.copies = copies
         self._served: dict[int, _Served] = {}

@@ -14,10 +14,10 @@ class LazySubparsers:
 
     def add_parser(self, name: str, **how: Any) -> Any:
         is_wanted = self._name in (None, name)
-        return self._commands.add_parser(name, **how) if is_wanted else _Unmade()
+        return self._commands.add_parser(name, **how) if is_wanted else _NullParser()
 
 
-class _Unmade:
+class _NullParser:
     """A dummy parser that accepts and ignores every call."""
 
     def __getattr__(self, name: str) -> Self:

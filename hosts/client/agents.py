@@ -17,11 +17,11 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
-from quorate.hosts.agents.api.ignored_args import GivenArgs
+from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages, fill, filter_of
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.calls import Calls
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
@@ -56,7 +56,7 @@ class RemoteAgents(Agents):
         self._calls = cast(Calls, calls)  # it has the methods that proxies use
         self._classes = Classes(Base(Agent, AgentProxy))
         self._proxies = {}
-        self._given_args = GivenArgs(transport.own_loop, self.get)
+        self._given_args = IgnoredArgsCheck(transport.own_loop, self.get)
         self._queue = partial(Queue[Any], transport, cast(Any, jobs))
 
     def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
@@ -145,7 +145,7 @@ class RemoteAgents(Agents):
         for *fields, id_, body in await link.read("agents.dead_letters", link.timeout_s, name):
             letter = DeadLetter(*fields)
             again = partial(link.change, "agents.retry_dead", link.timeout_s, id_)
-            letters.append(KeptLetter.of(letter, id_, body, again) if id_ else letter)
+            letters.append(RetryableLetter.of(letter, id_, body, again) if id_ else letter)
         return letters
 
     def list(

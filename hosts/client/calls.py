@@ -19,7 +19,7 @@ from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
-from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
+from quorate.hosts.agents.messaging.ask_retry import AskRetries, Requested, is_repeated
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.guaranteed import (
     SENT,
@@ -121,7 +121,7 @@ class RemoteCalls:
         link = self._link = transport.link
         self._now = transport.clock.monotonic
         self.runs, self.interceptor = runs, proxy_interceptor
-        self._repeats = Repeats(link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor)
+        self._repeats = AskRetries(link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor)
         self.named = self._repeats.named
         self._lines: dict[str, deque[_Held]] = {}
         """The unacknowledged tells for each agent, in order."""

@@ -33,7 +33,7 @@ from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.outbound import prepare
 from quorate.hosts.client import frames
-from quorate.hosts.client.rejected_hosts import Refusals
+from quorate.hosts.client.rejected_hosts import RejectedHosts
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 
@@ -239,7 +239,7 @@ class Dialler:
     ) -> None:
         self._discover = discover
         self._learned: list[Address] = []
-        self.refusals = Refusals()
+        self.refusals = RejectedHosts()
         self._addresses = addresses_of(hosts, tls=ca is not None)
         if token is not None and not (type(token) is str and token.strip().isprintable()):
             raise ConfigError(

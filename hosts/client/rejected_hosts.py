@@ -11,7 +11,7 @@ REFUSED_MAX_S: Final = 10.0
 """When refusals have kept a client from connecting for this long, its calls raise `ConfigError`."""
 
 
-class Refusals:
+class RejectedHosts:
     """The refusals that one client has seen."""
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ from itertools import count, islice
 from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError
-from quorate.hosts.queues.consumers import Consumer, Roster
+from quorate.hosts.queues.consumers import Consumer, ConsumerRegistry
 from quorate.hosts.runtime.runtime import Runtime
 
 CLIENTS: Final = "presence.clients"
@@ -43,7 +43,7 @@ class ConnectedClient:
         self.number = self.calls_total = 0
         self.connected_at = self.heard_at = now()
         self.left_at: float | None = None
-        self.observed = Roster(now)
+        self.observed = ConsumerRegistry(now)
         """What the host has seen. Clients of earlier releases announce nothing."""
         self._announced: Sequence[Consumer] = ()
         self._announced_at = 0.0
@@ -61,7 +61,7 @@ class ConnectedClient:
         return list(found.values())
 
 
-class Presence:
+class ClientRegistry:
     """The clients and consumers of one host."""
 
     def __init__(self, runtime: Runtime) -> None:
@@ -70,7 +70,7 @@ class Presence:
         self._numbers = count(1)
         self._clients: dict[int, ConnectedClient] = {}
         self._departed: deque[ConnectedClient] = deque(maxlen=DEPARTED_CLIENTS_MAX)
-        self.over_http = Roster(self._now)
+        self.over_http = ConsumerRegistry(self._now)
         """All callers of the operation `queues.take`, which cannot be told apart."""
         self._answers: dict[str, Callable[..., list[Row]]] = {
             CLIENTS: self._own_clients,

@@ -16,7 +16,7 @@ from typing import Any, Final
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.health.blocked_work import StalledWork
-from quorate.hosts.health.client_registry import Presence
+from quorate.hosts.health.client_registry import ClientRegistry
 from quorate.hosts.health.diagnosis import Findings, Report, evaluate
 from quorate.hosts.health.queues import QueueActivity
 from quorate.hosts.health.report import Census, Details, report_of
@@ -44,7 +44,7 @@ class Survey:
         self._census = Census(runtime.group)
         parts = runtime.agents.parts
         self.stalled = StalledWork(runtime.group, parts.hosts, parts.run_index)
-        self.presence = Presence(runtime)
+        self.presence = ClientRegistry(runtime)
         self.queues = QueueActivity(runtime.group, runtime.queues, self.presence)
         self._details = Details(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None

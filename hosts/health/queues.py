@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from typing import Any, Final
 
 from quorate.core.group.group import Group
-from quorate.hosts.health.client_registry import Presence, Row
+from quorate.hosts.health.client_registry import ClientRegistry, Row
 from quorate.hosts.queues.jobs import CHECK_QUEUES, STATISTICS_QUEUES_MAX, Jobs
 
 UNSERVED_AFTER_S: Final = 10.0
@@ -19,7 +19,7 @@ LISTED_WORKERS_MAX: Final = 100
 class QueueActivity:
     """Describes the queues of the whole cluster, from one host's copy of the state."""
 
-    def __init__(self, group: Group, jobs: Jobs, presence: Presence) -> None:
+    def __init__(self, group: Group, jobs: Jobs, presence: ClientRegistry) -> None:
         self._group, self._jobs, self._presence = group, jobs, presence
 
     async def one(self, name: str, timeout_s: float) -> Row:

@@ -31,7 +31,7 @@ def admin_address(runtime: Runtime, host_id: str) -> bytes | None:
     return None if row is None else row.value
 
 
-class Departure:
+class ClientRedirector:
     """Redirects this host's clients, and asks other hosts to redirect theirs."""
 
     def __init__(self, runtime: Runtime) -> None:

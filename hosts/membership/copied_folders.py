@@ -11,7 +11,7 @@ from quorate.hosts.logs.host_log import HostLog
 from quorate.hosts.membership.bootstrap import REPORT_AFTER_S, Bootstrap
 
 
-class Stalemate:
+class CopiedFolderCheck:
     """Checks every few seconds, while no leader is known, whether copies are the reason."""
 
     def __init__(

@@ -29,7 +29,7 @@ from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.membership.addresses import check_dialled
-from quorate.hosts.membership.client_redirect import Departure
+from quorate.hosts.membership.client_redirect import ClientRedirector
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
 from quorate.hosts.stores.handover import HandOver
@@ -67,7 +67,7 @@ class Members:
         self._moved: dict[str, str] = {}
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self._hand_over = HandOver(runtime)
-        self.departure = Departure(runtime)
+        self.departure = ClientRedirector(runtime)
         runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
         runtime.group.requests.handle(TRANSFER, self._on_transfer)

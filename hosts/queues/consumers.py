@@ -40,7 +40,7 @@ class Consumer(NamedTuple):
         return self._replace(idle_s=idle_s) if idle_s < KEPT_S[self.kind] else None
 
 
-class Roster:
+class ConsumerRegistry:
     """The consumers of one process. `now` is a monotonic clock."""
 
     def __init__(self, now: Callable[[], float]) -> None:

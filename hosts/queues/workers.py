@@ -19,7 +19,7 @@ from quorate.core.machine.jobs.job_rows import Verb, unset_options
 from quorate.core.tasks import shield
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.capacity import Capacity
-from quorate.hosts.queues.consumers import Roster
+from quorate.hosts.queues.consumers import ConsumerRegistry
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source
@@ -63,7 +63,7 @@ class Workers:
         self, transport: GroupTransport, source: Source, suspects: Suspects | None = None
     ) -> None:
         self._transport, self.source = transport, source
-        self.roster = Roster(transport.clock.monotonic)
+        self.roster = ConsumerRegistry(transport.clock.monotonic)
         self.isolation = Isolation(suspects or Suspects())
         self._feeds: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}

@@ -57,7 +57,7 @@ from quorate.hosts.membership.addresses import (
     was_removed,
 )
 from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
-from quorate.hosts.membership.copied_folders import Stalemate
+from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
 from quorate.hosts.queues.jobs import Jobs
@@ -142,7 +142,7 @@ class Runtime(Hooks):
             deliver=self._on_routed,
             on_route=self._on_route,
         )
-        self.stalemate = Stalemate(self.bootstrap, self.host_log, later)
+        self.stalemate = CopiedFolderCheck(self.bootstrap, self.host_log, later)
         self.book = PeerBook(host_id, self.mesh, settings, loop.call_later)
         self.group = self._make_group()
         versions = self.group.versions

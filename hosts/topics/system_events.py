@@ -27,7 +27,7 @@ WAITING_EVENTS_MAX: Final = 1000
 CHECK_S: Final = 0.5
 
 
-class OwnEvents:
+class SystemEvents:
     """Publishes the cluster's events from one host."""
 
     def __init__(

@@ -39,7 +39,7 @@ from quorate.hosts.topics.remote_groups import (
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.stateless_workers import Takes
-from quorate.hosts.topics.system_events import OwnEvents
+from quorate.hosts.topics.system_events import SystemEvents
 from quorate.hosts.topics.unsequenced import UnsequencedMessages
 from quorate.hosts.topics.watch import Place, Reader
 
@@ -66,7 +66,7 @@ class Topics:
         self.declared = PendingDeclarations(background)
         self.early = UnsequencedMessages(background, self.logs, self.declared.wait)
         self.publisher = Publisher(background, self.early, self.declared)
-        self.events = OwnEvents(background, self.declared, self.publisher)
+        self.events = SystemEvents(background, self.declared, self.publisher)
         self.emit = self.events.emit
         self._router = Router(background, self.logs, start, self.events.give_up)
         self._retention = Retention(background, self.logs, self._router)

@@ -19,7 +19,7 @@ from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.cancellation import nobody_heard
-from quorate.hosts.agents.messaging.dead_letters import KeptLetter, find_letter
+from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter
 from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
@@ -152,7 +152,7 @@ async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
     letters = call.host.agents.dead_letters(name)
     budget, found = Budget(len(letters)), list[tuple[Any, ...]]()
     for letter in reversed(letters):
-        row = (*letter, letter.id, letter.body if isinstance(letter, KeptLetter) else b"")
+        row = (*letter, letter.id, letter.body if isinstance(letter, RetryableLetter) else b"")
         if not budget.take(row):
             break
         found.append(row)

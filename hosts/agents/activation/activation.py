@@ -34,9 +34,9 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
 from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission
-from quorate.hosts.agents.activation.cpu_meter import Meter
+from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.pools import Pools
-from quorate.hosts.agents.activation.priority_mailbox import RankedMailbox
+from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox
 from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.model.classes import AgentClass, Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
@@ -204,7 +204,7 @@ class Activation:
         """The number of turns that committed changes."""
         self.busy_s = 0.0
         """The total duration of its turns, including time spent waiting."""
-        self.meter: Meter | None = None
+        self.meter: CpuMeter | None = None
         """Measures the event loop time that its turns use, when that is needed."""
         self.last_active = host.now()
         self._may_act = host.may_act
@@ -283,8 +283,8 @@ class Activation:
         if self.queue is EMPTY:
             self.queue = deque[Message]()
         has_priority = message.options is not None and "priority" in message.options
-        if has_priority and not isinstance(self.queue, RankedMailbox):
-            self.queue = RankedMailbox(self.queue)  # until the mailbox is next empty
+        if has_priority and not isinstance(self.queue, PriorityMailbox):
+            self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
         if self._arrivals is not None:
             self._arrivals.append(message)

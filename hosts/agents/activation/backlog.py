@@ -13,7 +13,7 @@ from typing import Final
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.attempts import GUARANTEED
-from quorate.hosts.agents.activation.priority_mailbox import RankedMailbox, rank_of
+from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox, rank_of
 from quorate.hosts.model.message import Message
 
 STANDING_S: Final = 0.05
@@ -79,7 +79,7 @@ class MailboxAdmission:
 
     def _review(self, first: Message, mailbox: deque[Message], now: float) -> None:
         waiting = [message for message in mailbox if not message.ended]
-        ordered = sorted(waiting, key=rank_of) if isinstance(mailbox, RankedMailbox) else waiting
+        ordered = sorted(waiting, key=rank_of) if isinstance(mailbox, PriorityMailbox) else waiting
         line = (
             # A message with none behind it delays no other, and its turn renews the estimate.
             (

@@ -13,7 +13,7 @@ T = TypeVar("T")
 BeforeResume = Callable[[float], Awaitable[None]] | None
 
 
-class Meter:
+class CpuMeter:
     """The cumulative event loop time of one agent, in `used_s`."""
 
     __slots__ = ("_now", "used_s")

@@ -23,7 +23,7 @@ def rank_of(message: Message) -> int:
     return RANKS.get(message.options.get("priority", "normal"), 1) if message.options else 1
 
 
-class RankedMailbox(deque[Message]):
+class PriorityMailbox(deque[Message]):
     """Replaces the plain mailbox when the first message with a priority arrives."""
 
     def __init__(self, messages: Iterable[Message] = ()) -> None:

@@ -21,7 +21,7 @@ from typing import Any, Final, Protocol
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.activation.cpu_meter import Meter
+from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.priority_mailbox import RANKS, rank_of
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn
@@ -179,7 +179,7 @@ class TurnGate:
                 cpu_s = step_s if meter.used_s > 2 * self._cpu_s else small_s
                 await self.enter(agent, self._now(), max(cpu_s, CPU_MIN_S))
 
-        meter = Meter(self._now)
+        meter = CpuMeter(self._now)
         try:
             return await meter.drive(work, before_resume)
         finally:

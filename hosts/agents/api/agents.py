@@ -40,7 +40,7 @@ from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api import listing
 from quorate.hosts.agents.api.blueprint import START_S, Blueprint
-from quorate.hosts.agents.api.ignored_args import GivenArgs
+from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.directory.history import AgentHistory
@@ -48,7 +48,7 @@ from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_links import check_link
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.hooks import AgentHooks
@@ -172,7 +172,7 @@ class Agents:
         self._queue = partial(Queue[Any], context.group, jobs)
         self._statistics = statistics
         self._proxies: dict[str, AgentProxy] = {}
-        self._given_args = GivenArgs(context.group.own_loop, self.get)
+        self._given_args = IgnoredArgsCheck(context.group.own_loop, self.get)
         self._history = AgentHistory(context.group)
 
     def _until(self, timeout: float | None) -> float:
@@ -440,7 +440,7 @@ class Agents:
                 self._hosts.refresh()
             if self._now() >= until:
                 raise NotCommitted("no host of the cluster runs agents yet; nothing was changed")
-        if (demand := Demand.from_plain(spec.demand)).host:
+        if (demand := Requirements.from_plain(spec.demand)).host:
             await self._remote.hear_host(demand.host, demand.kind, demand.version, until)
         try:
             row = self._placement.choose(name, spec)

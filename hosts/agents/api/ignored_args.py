@@ -24,7 +24,7 @@ CHECKS_KEPT: Final = 10_000
 log = logging.getLogger("quorate.agents")
 
 
-class GivenArgs:
+class IgnoredArgsCheck:
     """Checks each combination of an agent and `args` once, in the background."""
 
     def __init__(self, own_loop: OwnLoop, proxy_of: Callable[[str], Any]) -> None:

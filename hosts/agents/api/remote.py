@@ -26,7 +26,7 @@ from quorate.core.old_releases import OLD_RELEASE, Unsupported
 from quorate.core.pagination import Budget
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory import overrides
-from quorate.hosts.agents.health.latency_targets import Goals
+from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import Status
 
@@ -72,7 +72,7 @@ class AgentRpc:
         lease: HostLease,
         activations: Activations,
         supervisor: HealthMonitor,
-        goals: Goals,
+        goals: LatencyTargets,
         drain: Drain,
         is_moving: Callable[[str], bool],
         check_hosts: Callable[[], None],

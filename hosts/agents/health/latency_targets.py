@@ -51,7 +51,7 @@ class Window:
         return {"ms": goal.ms, "ratio": goal.ratio, "calls": calls, "late": late, "met": met}
 
 
-class Goals:
+class LatencyTargets:
     """The latency targets of one host. `emit(subject, value)` publishes a cluster event."""
 
     def __init__(

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.agents.activation.cpu_meter import Meter
+from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.health.memory import weigh
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.rules import (
@@ -195,7 +195,7 @@ class HealthMonitor:
         meter = activation.meter
         if meter is None:
             if at_most >= CPU_HIGH_RATIO and max(self._lag_s, self._lag_before_s) >= LAG_HIGH_S:
-                activation.meter = Meter(self._now)
+                activation.meter = CpuMeter(self._now)
                 seen.used_s = 0.0
             return 0.0
         used_s, seen.used_s = meter.used_s - seen.used_s, meter.used_s

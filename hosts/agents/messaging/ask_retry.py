@@ -130,7 +130,7 @@ class Repeated:
             future.set_exception(error)
 
 
-class Repeats:
+class AskRetries:
     """The retried calls of one host or client. `ask` sends one attempt."""
 
     def __init__(

@@ -25,14 +25,14 @@ from quorate.core.errors import (
 from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.messaging.ask_retry import Repeats, Requested, is_repeated
+from quorate.hosts.agents.messaging.ask_retry import AskRetries, Requested, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.call import OutgoingMessage
-from quorate.hosts.agents.messaging.cancellation import GivingUp, end_asks, nobody_heard
+from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
 from quorate.hosts.agents.messaging.outbox import Outbox
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, MethodsHere, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, taken_out
 from quorate.hosts.agents.messaging.routing import Finder
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
@@ -73,7 +73,7 @@ class Calls:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         self.now: Callable[[], float] = context.group.clock.monotonic
         self._here = activations.here
-        self._methods = MethodsHere(activations.here, directory, classes)
+        self._methods = LocalMethods(activations.here, directory, classes)
         self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
@@ -102,11 +102,13 @@ class Calls:
         )
         self._pending, self._holds = self.finder.pending, self.finder.holds
         self._routes = self.finder.routes
-        self._repeats = Repeats(
+        self._repeats = AskRetries(
             context.loop, context.group.rng, self._timeout_s, self.ask, interceptor
         )
         self.named = self._repeats.named
-        giving_up = self.giving_up = GivingUp(context, self._here, self._pending, outbox, directory)
+        giving_up = self.giving_up = CallCanceller(
+            context, self._here, self._pending, outbox, directory
+        )
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
         self.guaranteed = GuaranteedSender(context, directory, self.ask, dead_letters)

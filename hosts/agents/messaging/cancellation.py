@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 STOPPED_S: Final = 1.0
 
 
-class GivingUp:
+class CallCanceller:
     """Cancels the calls of one host. `pending` has the asks that other hosts must answer."""
 
     def __init__(

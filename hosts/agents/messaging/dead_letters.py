@@ -59,7 +59,7 @@ class DeadLetter(NamedTuple):
         )
 
 
-class KeptLetter(DeadLetter):
+class RetryableLetter(DeadLetter):
     """A dead letter that can be retried."""
 
     body: bytes
@@ -69,7 +69,7 @@ class KeptLetter(DeadLetter):
     @classmethod
     def of(
         cls, letter: DeadLetter, id_: str, body: bytes, again: Callable[[], Awaitable[None]]
-    ) -> KeptLetter:
+    ) -> RetryableLetter:
         """Return the letter with its ID, its encoded arguments and the function that retries it."""
         kept = cls(*letter)
         kept._id, kept.body, kept._again = id_, body, again
@@ -134,7 +134,7 @@ class DeadLetters:
             del self._kept[at]
 
         self.total += 1
-        kept = KeptLetter.of(letter, letter_id(f"{self.total} {letter[:5]}"), body, again)
+        kept = RetryableLetter.of(letter, letter_id(f"{self.total} {letter[:5]}"), body, again)
         self._kept.append(kept)
 
     def all(self) -> list[DeadLetter]:

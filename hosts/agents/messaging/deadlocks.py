@@ -56,7 +56,7 @@ NO_ASKER: Final = "\U0010ffff"
 """Sorts after every agent name, so that no ask is chosen to fail."""
 
 
-class _Begun(NamedTuple):
+class _TurnProbes(NamedTuple):
     """The probes of one turn of an agent here, since the last circle was broken."""
 
     first: int
@@ -83,7 +83,7 @@ class DeadlockDetector:
         """Agent here -> until when it is probed quickly."""
         self._is_checking = False
         self._number = 0
-        self._probed: dict[str, _Begun] = {}
+        self._probed: dict[str, _TurnProbes] = {}
         """Agent here -> its last probe."""
         self._passed: dict[tuple[str, int, str, str], float] = {}
         """(host, number, agent that began it, agent here that passed it on) -> when."""
@@ -141,7 +141,7 @@ class DeadlockDetector:
         self._number += 1
         before = self._probed.get(activation.name)
         if before is None or before.turn is not turn:
-            before = _Begun(self._number, 0, now, turn)
+            before = _TurnProbes(self._number, 0, now, turn)
         self._probed[activation.name] = before._replace(probes=before.probes + 1, at=now)
         probe: dict[str, Any] = {
             "type": TYPE,

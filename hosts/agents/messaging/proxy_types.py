@@ -80,7 +80,7 @@ class Interceptor(Protocol):
     ask_options: Callable[..., dict[str, Any]]
 
 
-class MethodsHere:
+class LocalMethods:
     """Looks up the declarations of methods whose class this host knows."""
 
     def __init__(

@@ -18,7 +18,7 @@ from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy, demand_of
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import HostPool, choose
 from quorate.hosts.model.classes import BUILT_IN
 
@@ -107,7 +107,7 @@ class Candidates:
 
     # --- choosing ---------------------------------------------------------------------------------
 
-    def choose(self, name: str, demand: Demand, without: Collection[str] = ()) -> HostView:
+    def choose(self, name: str, demand: Requirements, without: Collection[str] = ()) -> HostView:
         """Choose a host for an agent, and count the agent there. Raises `ClusterAtCapacity`."""
         pool, counts = self.snapshot()
         found = choose(name, demand, pool, counts, where=self.where, without=without)
@@ -115,7 +115,9 @@ class Candidates:
         self.choices += 1
         return found
 
-    def find(self, name: str, demand: Demand, without: Collection[str] = ()) -> HostView | None:
+    def find(
+        self, name: str, demand: Requirements, without: Collection[str] = ()
+    ) -> HostView | None:
         """Like `choose`, but return None if no host has room."""
         pool, counts = self.snapshot()
         found = pool.find(name, demand, counts, where=self.where, without=without)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 
 
 class Counts:
@@ -26,17 +26,17 @@ class Counts:
         self.groups: dict[str, dict[int, int]] = {}
         """Spread group -> lease -> the number of its agents."""
 
-    def take(self, lease: int, demand: Demand) -> None:
+    def take(self, lease: int, demand: Requirements) -> None:
         """Count an agent that is placed on the lease."""
         self.agents[lease] = self.agents.get(lease, 0) + 1
         self.reserve(lease, demand, 1)
 
-    def give(self, lease: int, demand: Demand) -> None:
+    def give(self, lease: int, demand: Requirements) -> None:
         """Stop counting an agent that has left the lease."""
         self.agents[lease] = self.agents.get(lease, 0) - 1
         self.reserve(lease, demand, -1)
 
-    def reserve(self, lease: int, demand: Demand, times: int) -> None:
+    def reserve(self, lease: int, demand: Requirements, times: int) -> None:
         """Add an agent's resources and spread group to the counts, or remove them if `times` is
         -1.
         """

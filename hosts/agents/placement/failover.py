@@ -24,7 +24,7 @@ from quorate.core.machine.records import AgentRecord
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
 from quorate.hosts.model.failed_starts import is_lost_start
 from quorate.hosts.model.spec import spec_of
@@ -50,7 +50,7 @@ NO_CAPACITY: Final = "no capacity"
 REASON_CHARS_MAX: Final = 300
 
 
-class Replacer:
+class FailoverPlacer:
     """The leader's placer. `members()` lists all members, and `rows()` those that run agents."""
 
     def __init__(
@@ -322,7 +322,7 @@ class Replacer:
                 self._failed_over[record.host][host] += 1
             self._progress += 1
 
-    async def _expire(self, record: AgentRecord, demand: Demand) -> None:
+    async def _expire(self, record: AgentRecord, demand: Requirements) -> None:
         pool, counts = self._candidates.pool(), self._candidates.occupancy.counts
         reason = f"{NO_CAPACITY}: {explain(pool, demand, counts)}"[:REASON_CHARS_MAX]
         try:

@@ -16,7 +16,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model.spec import spec_of
 
 PENDING_S: Final = 10.0
@@ -26,16 +26,16 @@ READ_PAGE_AGENTS: Final = 500
 
 class _Pending(NamedTuple):
     lease: int
-    demand: Demand
+    demand: Requirements
     until_s: float
 
 
-def demand_of(record: AgentRecord) -> Demand:
+def demand_of(record: AgentRecord) -> Requirements:
     """Return the agent's demand. If that is unreadable, require only its class."""
     try:
-        demand = Demand.from_plain(spec_of(record.spec).demand)
+        demand = Requirements.from_plain(spec_of(record.spec).demand)
     except UsageError:
-        return Demand(record.kind)
+        return Requirements(record.kind)
     return demand if demand.kind else demand._replace(kind=record.kind)
 
 
@@ -56,9 +56,9 @@ class Occupancy:
         self.counts = Counts()
         self._leases: tuple[int, ...] = ()
         self._counted_at: tuple[int, int] | None = None
-        self._placed: dict[str, tuple[int, Demand]] = {}
+        self._placed: dict[str, tuple[int, Requirements]] = {}
         """Name -> (lease, demand), for agents with resources or a spread group."""
-        self._known: dict[Demand, Demand] = {}
+        self._known: dict[Requirements, Requirements] = {}
         """Interns equal demands."""
         self._pending: dict[str, _Pending] = {}
         self._pending_on: dict[int, int] = {}
@@ -121,7 +121,7 @@ class Occupancy:
 
     # --- pending placements -----------------------------------------------------------------------
 
-    def expect(self, name: str, lease: int, demand: Demand) -> None:
+    def expect(self, name: str, lease: int, demand: Requirements) -> None:
         """Count a placement that this host has chosen and the Raft group has not yet applied."""
         self.forget(name)
         if len(self._pending) >= PENDING_MAX_CHOICES:

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.hosts.agents.placement.balancer import Balancer, MoveAgent
 from quorate.hosts.agents.placement.candidates import Candidates
-from quorate.hosts.agents.placement.failover import Replacer
+from quorate.hosts.agents.placement.failover import FailoverPlacer
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy
-from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.requirements import Requirements, demand
 from quorate.hosts.model.context import LoadSample, Probe
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class Placement:
             rtt_s=context.rtt_s,
             clock=clock,
         )
-        self.replacer = Replacer(
+        self.replacer = FailoverPlacer(
             group,
             bindings,
             self.candidates,
@@ -160,7 +160,7 @@ class Placement:
 
     def choose(self, name: str, spec: Spec) -> HostView:
         """Choose the host for a new agent, and count it there. Raises `ClusterAtCapacity`."""
-        return self.candidates.choose(name, Demand.from_plain(spec.demand))
+        return self.candidates.choose(name, Requirements.from_plain(spec.demand))
 
     def statistics(self) -> dict[str, Any]:
         return {

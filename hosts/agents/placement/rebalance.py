@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.requirements import SLOTS, Demand
+from quorate.hosts.agents.placement.requirements import SLOTS, Requirements
 from quorate.hosts.agents.placement.selection import (
     BOUND,
     HostPool,
@@ -46,7 +46,7 @@ class MovableAgent(NamedTuple):
     """An agent that could move."""
 
     name: str
-    demand: Demand
+    demand: Requirements
 
 
 class Move(NamedTuple):

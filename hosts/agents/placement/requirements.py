@@ -28,7 +28,7 @@ Pairs = tuple[tuple[str, float], ...]
 Shape = tuple[str, int, tuple[tuple[str, str], ...]]
 
 
-class Demand(NamedTuple):
+class Requirements(NamedTuple):
     """The requirements and hints of one agent. Equal demands are treated alike."""
 
     kind: str = ""
@@ -75,7 +75,7 @@ class Demand(NamedTuple):
         return plain
 
     @classmethod
-    def from_plain(cls, plain: Any) -> Demand:
+    def from_plain(cls, plain: Any) -> Requirements:
         """Decode the result of `to_plain`. Raises `UsageError` if it is malformed."""
         if not plain:
             return _ANY
@@ -92,7 +92,7 @@ class Demand(NamedTuple):
         )
 
 
-_ANY: Final = Demand()
+_ANY: Final = Requirements()
 
 
 def demand(
@@ -103,7 +103,7 @@ def demand(
     resources: Mapping[str, float] | None = None,
     hints: Mapping[str, Any] | None = None,
     needs: Mapping[str, str] | None = None,
-) -> Demand:
+) -> Requirements:
     """Validate the placement options of `start`. Raises `UsageError`, `LimitExceeded`.
 
     `memory_mb` is the class's limit, which `resources` can override. Agents can be given by name or
@@ -115,12 +115,12 @@ def demand(
             "positive integer"
         )
     if not (memory_mb or resources or hints or needs):
-        return Demand(kind, version)
+        return Requirements(kind, version)
     wishes = _map("hints", hints)
     for name in wishes:
         if name not in HINTS:
             raise UsageError(f"hints= has no {name!r}; {_suggest(str(name), HINTS)}")
-    return Demand(
+    return Requirements(
         kind,
         version,
         _resources(_map("resources", resources), memory_mb),

@@ -25,7 +25,7 @@ from typing import Final
 from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView, point
-from quorate.hosts.agents.placement.requirements import MEMORY_MB, SLOTS, Demand, Shape
+from quorate.hosts.agents.placement.requirements import MEMORY_MB, SLOTS, Requirements, Shape
 
 BOUND: Final = 1.25
 EXPLAINED_HOSTS_MAX: Final = 12
@@ -78,7 +78,7 @@ class HostPool:
             replace(view, load=None) if view.id in hosts else view for view in self.views
         )
 
-    def able(self, demand: Demand) -> list[PoolHost]:
+    def able(self, demand: Requirements) -> list[PoolHost]:
         """Return the hosts that could run the agent, ignoring their free capacity."""
         shape = demand.shape
         found = self._able.get(shape)
@@ -89,7 +89,7 @@ class HostPool:
             self._able[shape] = found
         return found
 
-    def fitting(self, demand: Demand, counts: Counts) -> list[PoolHost]:
+    def fitting(self, demand: Requirements, counts: Counts) -> list[PoolHost]:
         """Return the hosts that can run the agent and have enough free capacity."""
         able = self.able(demand)
         if demand.resources or self._slotted:
@@ -99,7 +99,7 @@ class HostPool:
     def find(
         self,
         name: str,
-        demand: Demand,
+        demand: Requirements,
         counts: Counts,
         *,
         where: Where = nowhere,
@@ -120,7 +120,7 @@ class HostPool:
 
 def choose(
     name: str,
-    demand: Demand,
+    demand: Requirements,
     hosts: HostPool | Sequence[HostView],
     counts: Counts,
     *,
@@ -145,7 +145,7 @@ def choose(
 # --- requirements ---------------------------------------------------------------------------------
 
 
-def _unable(view: HostView, demand: Demand) -> str:
+def _unable(view: HostView, demand: Requirements) -> str:
     """Return why the host is not eligible, or "" if it is."""
     if view.draining:
         return "draining"
@@ -166,7 +166,7 @@ def _unable(view: HostView, demand: Demand) -> str:
     return ""
 
 
-def short_of(view: HostView, demand: Demand, counts: Counts) -> str:
+def short_of(view: HostView, demand: Requirements, counts: Counts) -> str:
     """Return which resource the host lacks for this agent, or "" if it has enough."""
     capacity = view.capacity
     asked = demand.resources
@@ -184,7 +184,9 @@ def short_of(view: HostView, demand: Demand, counts: Counts) -> str:
     return ""
 
 
-def explain(pool: HostPool, demand: Demand, counts: Counts, without: Collection[str] = ()) -> str:
+def explain(
+    pool: HostPool, demand: Requirements, counts: Counts, without: Collection[str] = ()
+) -> str:
     """Describe what each host lacks."""
     if not pool.hosts:
         return "no host runs agents"
@@ -205,7 +207,7 @@ def explain(pool: HostPool, demand: Demand, counts: Counts, without: Collection[
 
 
 def _narrowed(
-    fitting: list[PoolHost], demand: Demand, counts: Counts, where: Where
+    fitting: list[PoolHost], demand: Requirements, counts: Counts, where: Where
 ) -> list[PoolHost]:
     """Return the hosts that satisfy the hints, applied in the order of `demand.HINTS`.
 

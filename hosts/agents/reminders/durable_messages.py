@@ -19,7 +19,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import TOLD
 from quorate.core.retry import Retry
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, KeptLetter, letter_id
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.host import DeliveryHost
@@ -316,7 +316,7 @@ class DurableMessages(Deliveries):
             again = partial(self._again, row.key)
             # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
             id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
-            found.append(KeptLetter.of(letter, id_, message.body, again))
+            found.append(RetryableLetter.of(letter, id_, message.body, again))
         return found
 
     async def _again(self, listed: str) -> None:

@@ -18,7 +18,7 @@ from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
-from quorate.hosts.agents.state.backup_barrier import Pause
+from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cache import AgentCache
 from quorate.hosts.agents.state.commit import Committer
@@ -71,7 +71,7 @@ class AgentState(TypedKeys):
         parts: StoreComponents,
         *,
         consistency: str,
-        pause: Pause,
+        pause: BackupBarrier,
         cache: Callable[[], Cache],
         on_closed: Callable[[Progress], None],
     ) -> None:

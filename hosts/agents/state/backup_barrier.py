@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 HOLD_MAX_S: Final = 2.0
 
 
-class Pause:
+class BackupBarrier:
     """The gate for the strong commits of one host."""
 
     __slots__ = ("_by", "_context", "_ended", "_inside", "_quiet", "_timer")

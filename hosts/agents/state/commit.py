@@ -39,7 +39,7 @@ from quorate.core.group.agent_commands import Committed
 from quorate.core.machine.write_batch import TOLD
 from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
-from quorate.hosts.agents.state.backup_barrier import Pause
+from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import Dots, Row, TurnBuffer
 from quorate.hosts.agents.state.deduplication import Deduplicator, Request, Requests
 from quorate.hosts.agents.state.keys import NAMESPACE
@@ -75,7 +75,7 @@ class Committer:
         *("is_sending", "on_step"),
     )
 
-    def __init__(self, progress: Progress, settling: CommitResolver, pause: Pause) -> None:
+    def __init__(self, progress: Progress, settling: CommitResolver, pause: BackupBarrier) -> None:
         self._progress = progress
         self._settling = settling
         self._requests: Requests | None = None

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
-from quorate.hosts.agents.state.backup_barrier import Pause
+from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.cleanup import Cleanup, StateSweeper
 from quorate.hosts.agents.state.keys import STORE, Keys, scope_of
 from quorate.hosts.agents.state.progress import Progress
@@ -30,7 +30,7 @@ class AgentStates:
     def __init__(self, context: AgentContext, bindings: Bindings) -> None:
         self._bindings = bindings
         self.shared = SharedState(context)
-        self.pause = Pause(context)
+        self.pause = BackupBarrier(context)
         self.recovery = Recovery(self.shared, context)
         self.cleanup = Cleanup(self.shared, context)
         self.sweeping = StateSweeper(self.shared, context, self.cleanup.add)
