@@ -61,9 +61,7 @@ def document(operations: Iterable[Operation], version: str) -> dict[str, Any]:
 
 
 def _referring(value: Any, named: dict[str, Any]) -> Any:
-    """Replace each titled schema in `value` with a reference, and collect the schemas in
-    `named`.
-    """
+    """Move each titled schema in `value` to `named`, and leave a reference to it."""
     if isinstance(value, list):
         return [_referring(item, named) for item in cast("list[Any]", value)]
     if not isinstance(value, Mapping):

@@ -76,9 +76,7 @@ class _Served:
         return self.states
 
     async def piece(self, reader: Callable[[CopiedStates], Piece]) -> list[Any] | int:
-        """Return [rows, start of the next chunk], or its encoded length if it must be sent in
-        parts.
-        """
+        """Return [rows, start of the next chunk], or its encoded length if it needs parts."""
         self.long = b""
         found = list(await self.copy.read(lambda engine: reader(self.open_states(engine))))
         if _size_bytes(found[0]) <= PART_BYTES:

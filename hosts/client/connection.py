@@ -193,9 +193,7 @@ class Link:
         self._sent_on.pop(id_, None)
 
     def check(self) -> None:
-        """Raise `Stopped` if the link is closed, or `UsageError` on another loop or after a
-        fork.
-        """
+        """Raise `Stopped` if closed, or `UsageError` on another loop or after a fork."""
         if self.forked:
             raise UsageError(
                 "this client belongs to the process that forked: call quorate.connect() again in "

@@ -20,9 +20,7 @@ from quorate.hosts.client import frames
 from quorate.hosts.client.values import unpack
 
 GRACE_S: Final = 1.0
-"""How long a client waits beyond the deadline, so that the host's more precise error arrives
-first.
-"""
+"""How long a client waits past the deadline for the host's more precise error."""
 Explain = Callable[[QuorateError], QuorateError]
 """See `Connection.explain`."""
 

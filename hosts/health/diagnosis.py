@@ -96,9 +96,7 @@ class Findings:
         return [one for one in self.reports if self.reaches(one, host) and self.reaches(host, one)]
 
     def relay_for(self, host: str) -> str | None:
-        """Return the next host to ask for the report of `host`: that host, or one connected to
-        it.
-        """
+        """Return whom to ask next for the report of `host`: itself, or a host connected to it."""
         own = self.link(self.host, host)
         relays = [host] if own.get("connected") and own.get("inbound") else []
         relays += [one for one in self.talks_with(host) if one != self.host]

@@ -43,9 +43,7 @@ class Reporter:
         self._leader: str | None = None
         self._started = self._stopping = False
         self._was_led = False
-        """Until the first leader is known, hosts are still starting, so their absence is not a
-        warning.
-        """
+        """Until the first leader is known, absent hosts are starting and cause no warning."""
         self._members: dict[str, Member] = {}
         self._has_quorum = True
         self._full = self._is_removed = False

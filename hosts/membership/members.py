@@ -242,9 +242,7 @@ class Members:
         await self._again(attempt, {"timeout": timeout, "request_id": request_id, "retry": retry})
 
     async def _was(self, host_id: str, request_id: str | None, left_s: float) -> list[str]:
-        """Return [folder ID] of the member as of the request's first attempt, or raise
-        `NotFound`.
-        """
+        """Return [folder ID] of the member at the request's first attempt. Raises `NotFound`."""
         present = self.get(host_id)
         was = None if present is None else [present.folder]
         if request_id is not None:

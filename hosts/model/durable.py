@@ -56,9 +56,7 @@ class DurableOptions(NamedTuple):
     own_ids: bool = False
     """Whether request IDs are scoped to one incarnation of the agent instead of the cluster."""
     gives_agent: bool = False
-    """Whether the result is the name of an agent of the same class, which callers get as a
-    proxy.
-    """
+    """Whether the result names an agent of the same class, which callers get as a proxy."""
     reader_of: Callable[[Any], Reader] | None = None
     """Maps the class to a converter for the result, where no annotation can express its type."""
 

@@ -51,13 +51,9 @@ PIECE: Final = 13
 READ: Final = 14
 
 RUN_SHIFT: Final = 32
-"""In a message number, the bits above this identify the sending process, and the rest are a
-counter.
-"""
+"""A message number has a counter in this many bits, and its sending process above them."""
 SENDER_IS_OVER: Final = -1
-"""Replaces the epoch in RETURNED if the receiver believes that the sender's activation has
-ended.
-"""
+"""Replaces the epoch in RETURNED if the receiver considers the sender's activation ended."""
 
 SINCE_2: Final = frozenset(("on_cancel", "request_id", "stream"))
 """Options of ASK and TELL that hosts of the first release would ignore: see `AgentHosts.speaks`."""

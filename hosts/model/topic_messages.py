@@ -115,9 +115,7 @@ def handled_by(method: object) -> tuple[HandlerOptions, ...]:
 
 
 def handler_signature(method: Callable[..., Any], what: str, owner: type[Any]) -> Signature:
-    """Return a signature that converts the argument to a `Message` with the annotated value
-    type.
-    """
+    """Return a signature that converts the argument to a `Message` of the annotated type."""
     name = list(call_signature(method).parameters)[1]
     hint = function_hints(method, owner).get(name)
     value_of = None if hint is None else typed.reader(hint.argument(0))

@@ -45,9 +45,7 @@ class Stores(Protocol):
     """The queries that reconciliation reports make to this host's stores."""
 
     def caught_up(self, peer: str, since: float) -> bool:
-        """Return whether both hosts have all that either had accepted by the monotonic time
-        `since`.
-        """
+        """Return whether both hosts have all that either had accepted by `since` (monotonic)."""
         ...
 
     def positions(self) -> Vector:

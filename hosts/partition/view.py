@@ -17,9 +17,7 @@ HEARD_S = 3.0
 
 
 class Links(NamedTuple):
-    """For each other member, whether this host can send to it (`to`) and receive from it
-    (`back`).
-    """
+    """Whether this host can send to (`to`) and receive from (`back`) each other member."""
 
     to: Mapping[str, bool]
     back: Mapping[str, bool]

@@ -75,6 +75,7 @@ class Isolation:
         self._changed.set()
 
     async def _wait(self, timeout_s: float) -> None:
+        # The extra millisecond keeps a timer that fires early from causing a busy loop.
         self._changed.clear()
         with suppress(TimeoutError):
             async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + 0.001):

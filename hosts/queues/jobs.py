@@ -266,6 +266,7 @@ class Jobs:
         """
         if take is not None:
             self._waits.on_present(take.waiter)
+        # A stalled host would learn of new jobs too late, but must recover those it has taken.
         if self._group.stalled and reports and take and take.mode != job_commands.REPEATED:
             take = take._replace(count=0)
 

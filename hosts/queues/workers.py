@@ -232,6 +232,7 @@ class Workers:
     async def take_now(self, queue: str, terms: Take) -> Shown | None:
         """Take one job without waiting for a turn, or return None if none is ready."""
         take = terms._replace(taker=self.new_id(), waiter=0)
+        # In its own task, so that a job that arrives after a cancellation is handed back.
         taking = self.spawn(self.exchange(queue, [], take, insists=True))
         coming = self.isolation.enter(is_suspect=False)
         try:
@@ -273,6 +274,7 @@ class Workers:
         async def attempt() -> list[Shown]:
             nonlocal take
             while True:
+                # Mark the take before it is sent: an error leaves open whether it got jobs.
                 sent, take = take, take._replace(mode=job_commands.REPEATED)
                 jobs = await self.send(CALL_S, queue, reports, sent)
                 if jobs or not insists or sent.mode != job_commands.REPEATED:

@@ -70,9 +70,7 @@ class Bridge:
         return act() if here else self.run(acting, in_blocks=False)
 
     def run(self, begin: Callable[[], Awaitable[T]], *, in_blocks: bool = True) -> T:
-        """Await `begin()` on the loop with the caller's context variables, and return its
-        result.
-        """
+        """Return the result of `begin()`, run on the loop with the caller's context variables."""
         self.check_thread()
         blocks = [one for one in _blocks.get() if in_blocks and one.bridge is self and one.open]
         with self._lock:
@@ -111,9 +109,7 @@ class Bridge:
 async def _inside(
     blocks: list[Block], begin: Callable[[], Awaitable[Any]]
 ) -> tuple[Any, BaseException | None]:
-    """Return (result, error), since futures alter some errors and `SystemExit` would end the
-    loop.
-    """
+    """Return (result, error): futures alter some errors, and `SystemExit` would end the loop."""
     task = asyncio.current_task()
     assert task is not None
     if lost := _loss(blocks):

@@ -239,9 +239,7 @@ class Publisher:
         )
 
     def _open_turn(self) -> Turn | None:
-        """Return the caller's turn if it is in this cluster and its commit can still take
-        messages.
-        """
+        """Return the caller's turn if it is in this cluster and can still take messages."""
         turn = current_turn.get()
         if turn is None or turn.closed or turn.shared or turn.committing:
             return None

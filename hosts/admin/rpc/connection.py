@@ -232,6 +232,7 @@ class CallHandler:
                     retry_after=FULL_RETRY_AFTER_S,
                 )
         except QuorateError as error:
+            # The write may have been applied, so the client must not take this for a refusal.
             if _changes(request):
                 raise OutcomeUnknown(f"the answer was not sent: {error}") from error
             raise

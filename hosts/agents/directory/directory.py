@@ -62,6 +62,7 @@ class Directory:
         record = self._group.machine.agent(name)
         if record is not None:
             if len(self._cache) >= CACHED_RECORDS_MAX:
+                # Listing the keys takes linear time, so evict many at once.
                 for old in list(self._cache)[: CACHED_RECORDS_MAX // 16]:
                     del self._cache[old]
             self._cache[name] = record
@@ -76,9 +77,7 @@ class Directory:
         return self._cache.get(name) or self._group.machine.agent(name)
 
     def runs(self, record: AgentRecord) -> bool:
-        """Return whether the binding's lease is alive, so that its host may be running the
-        agent.
-        """
+        """Return whether the binding's lease is alive, so that its host may run the agent."""
         return record.lease != 0 and self._hosts.is_alive(record.lease)
 
     def speaks(self, host: str) -> int:

@@ -183,9 +183,7 @@ class HealthMonitor:
         return sample
 
     def _busy_ratio(self, activation: Activation, seen: _MonitoredAgent, now: float) -> float:
-        """Return the agent's fraction of the event loop's time since the last sample, if
-        metered.
-        """
+        """Return the agent's share of the loop's time since the last sample, if metered."""
         passed_s = now - seen.at
         busy_s = _busy_s(activation, now)
         at_most = (busy_s - seen.busy_s) / passed_s

@@ -50,9 +50,7 @@ class Forwards:
         return found
 
     def of_flush(self, name: str, epoch: int) -> Forward | None:
-        """Return the entry for a flush that was routed to `epoch` (0 if it came from its
-        sender).
-        """
+        """Return the entry for a flush that was routed to `epoch` (0 if from its sender)."""
         found = self._by_name.get(name)
         return found if found is not None and found.epoch > epoch else None
 

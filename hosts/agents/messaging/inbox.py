@@ -199,6 +199,7 @@ class Inbox:
                     self._gave_back(other, target, last)
                 if (origin, target) in self._given_back:
                     raise Moved("an earlier message from this sender is still in flight")
+            # Numbers increase only within one process of the sender, so each is tracked apart.
             sent_by = (origin, parts[1] >> wire.RUN_SHIFT)
             if parts[1] <= activation.heard.get(sent_by, 0):
                 raise NotCommitted(
@@ -299,6 +300,7 @@ class Inbox:
             except QuorateError as error:
                 value = error
         assert isinstance(value, BaseException)
+        # MOVED makes the caller send again, which is safe only if the method never started.
         if isinstance(value, Moved) and not was_attempt(value):
             self._outbox.add(host, [wire.MOVED, id_, value.host, value.epoch])
         else:

@@ -171,6 +171,7 @@ class Outbox:
     def _send_all(self, peer: str, rows: list[Row]) -> None:
         for start, stop in _batch_ranges(rows):
             batch = rows[start:stop]
+            # While replies are buffered, a later batch must not overtake them.
             if (self._buffered and peer in self._buffered) or not self._try_send(peer, batch):
                 self.unsent += len(batch)
                 for row in batch:

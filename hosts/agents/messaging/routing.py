@@ -48,9 +48,7 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 AGAIN_S: Final = 0.003
-"""The first backoff: roughly the time until a follower learns of a binding that the leader
-applied.
-"""
+"""The first backoff: about how long a follower takes to learn of a new binding."""
 AGAIN_MAX_S: Final = 0.25
 CHECK_AGAIN_S: Final = 0.25
 ROUTE_KEPT_S: Final = 30.0
@@ -269,9 +267,7 @@ class Finder:
                 del self.holds[target]
 
     def _until(self, target: str, hold: Hold) -> float:
-        """Fail expired messages, and return the latest remaining deadline, or 0 if there is
-        none.
-        """
+        """Fail expired messages, and return the latest remaining deadline, or 0."""
         now = self._clock()
         last = 0.0
         for message in hold.messages():

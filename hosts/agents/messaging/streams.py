@@ -546,9 +546,7 @@ class Streams:
                 del self._readers[key]
 
     async def carry(self, name: str, life: int, to: str, until: float) -> None:
-        """Send an agent's finished streams to the target of its move, if that host supports
-        streams.
-        """
+        """Send an agent's finished streams to its new host, if that host supports streams."""
         if self._speaks(to) < 2:
             return
         requests = self._context.group.requests

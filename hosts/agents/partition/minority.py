@@ -168,9 +168,7 @@ class Minority:
         self._meet()
 
     def _meet(self) -> None:
-        """After the partition heals, end and report the activations that are no longer bound
-        here.
-        """
+        """After a partition, end and report the activations that are no longer bound here."""
         if self._context.cut_off():
             return
         lease = self._lease.lease

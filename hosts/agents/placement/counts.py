@@ -37,9 +37,7 @@ class Counts:
         self.reserve(lease, demand, -1)
 
     def reserve(self, lease: int, demand: Requirements, times: int) -> None:
-        """Add an agent's resources and spread group to the counts, or remove them if `times` is
-        -1.
-        """
+        """Count an agent's resources and spread group, or remove them if `times` is -1."""
         if demand.resources:
             reserved = self.reserved.setdefault(lease, {})
             for name, amount in demand.resources:

@@ -91,9 +91,7 @@ class FailoverPlacer:
         """The duration of the last pass without progress, times `RESTS`."""
         self._failed_over = defaultdict[str, Counter[str]](Counter)
         self.on_failed_over: Callable[[str, Mapping[str, int]], None] = lambda former, to: None
-        """Called after a pass with a host that lost agents, and the number that each new host
-        got.
-        """
+        """Called after a pass with a host that lost agents, and how many each new host got."""
         self.on_unplaced: Callable[[AgentRecord], None] = lambda record: None
         """Called in each pass with one agent for each demand that no host meets."""
         self.waiting = 0

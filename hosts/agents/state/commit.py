@@ -146,6 +146,7 @@ class Committer:
         if buffer.large:
             await self._upload(buffer, buffer.large, until)
         if is_strong:
+            # A backup must not fall between the strong and the local part of a turn.
             await self._pause.enter(until)
         try:
             committed, update = await self._write(buffer, used, marks, until)
@@ -229,6 +230,7 @@ class Committer:
         writes: list[Write] = []
         for key, value in buffer.strong.items():
             state = plane.replica.read(name, key)
+            # Reads prefer the later stamp, so the write must be later than the local value.
             floor = least if state is None else max(least, state.stamp)
             writes.append([NAMESPACE, key, value, self._stamp(floor)])
         redo = None
@@ -277,6 +279,7 @@ class Committer:
                     f"agent {holder.name!r}, epoch {holder.epoch}: this host can no longer be "
                     "sure that it runs the agent; the turn was rolled back"
                 )
+            # The strong part has committed, so the turn cannot be rolled back any more.
             progress.redo_due = True
             return None
         try:
@@ -306,9 +309,7 @@ class Committer:
             ) from error
 
     def _deps(self, buffer: TurnBuffer) -> dict[int, int] | None:
-        """Return the updates that a reader of session writes must have seen, except this host's
-        own.
-        """
+        """Return the other hosts' updates that a reader of session writes must have seen."""
         progress = self._progress
         if buffer.receipt.asked != "session" and not buffer.sessions:
             return None
@@ -377,6 +378,7 @@ class Committer:
         if update is not None:
             receipt.turn = self._progress.mark.number
             stamp = max(stamp, update.stamp)
+            # A session must not wait for an update that a crash could lose.
             if buffer.durable or buffer.wait_for > 1:
                 vector = {plane.replica.actor: update.seq}
         receipt.past = Past(vector, index, stamp)

@@ -250,9 +250,7 @@ class ActivationStrand:
         )
 
     async def _tell(self, timeout: float | None) -> None:
-        """Register the strand with the log in this turn, unless an earlier turn has committed
-        that.
-        """
+        """Register the strand with the log in this turn, unless an earlier turn has done so."""
         strands = await self._port.elements(self._keys.strands, None, timeout)
         if self.name not in strands:
             await self._port.add(self._keys.strands, self.name, {"timeout": timeout})

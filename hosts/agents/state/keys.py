@@ -140,9 +140,7 @@ class Usage:
         return self.local + self.strong
 
     def worth_counting(self, now: float) -> bool:
-        """Return whether the estimate has changed enough, or long enough ago, to justify a
-        recount.
-        """
+        """Return whether the estimate has changed enough, or long enough ago, for a recount."""
         charged = abs(self.total - self.counted_bytes)
         if charged >= self.bytes_max // 16:
             return True

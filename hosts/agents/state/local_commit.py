@@ -46,8 +46,10 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
         if draft.kind in BY_STATE or (state is not None and state.kind != draft.kind):
             return None
         updates += len(draft.ops)
+    # A turn that frees space may commit even while the state is over its quota.
     if used + usage.strong > usage.bytes_max and used > usage.local:
         return None
+    # Admit all updates first, because the replica cannot take one back.
     replica.admit(updates, buffer.local_bytes + 128)
     mark = progress.next_mark(used if used > 0 else 0)
     progress.is_writing = True
@@ -58,6 +60,7 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
             least = core.floor(key)
             for op, args in draft.ops:
                 replica.operate(name, key, draft.kind, op, args, floor=least)
+        # The marker comes last in the log, so a host that has it has the whole turn.
         update = replica.put(name, progress.turn_key(), mark.encode())
         progress.applied(mark, update)
         if None in buffer.puts.values():

@@ -18,9 +18,7 @@ EPOCHS_MAX: Final = 512
 
 
 class MarkerScan(NamedTuple):
-    """The last marker, the dot that wrote it (0, 0 if there is none), and the keys of all
-    markers.
-    """
+    """The last marker, the dot that wrote it (or 0, 0), and the keys of all markers."""
 
     mark: TurnMark = NO_TURN
     actor: int = 0

@@ -145,9 +145,7 @@ class StateReads:
     # --- before writing ---------------------------------------------------------------------------
 
     async def bring(self, key: str, until: float) -> None:
-        """Before a write, fetch a key that this host does not own, so that the write supersedes
-        it.
-        """
+        """Fetch a key that this host does not own, so that the next write supersedes it."""
         progress = self._progress
         try:
             if progress.in_doubt and not progress.holder.degraded:

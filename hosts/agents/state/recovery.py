@@ -142,9 +142,7 @@ class Recovery:
     # --- where this host owns none of the agent's keys --------------------------------------------
 
     async def _recover_elsewhere(self, progress: Progress, until: float) -> None:
-        """Make every reachable owner gather updates, and continue from the latest marker among
-        them.
-        """
+        """Make all reachable owners gather updates, and continue from their latest marker."""
         plane, core, keys = progress.plane, progress.core, progress.keys
         owners = plane.nearest(core.homes(keys.turns))
         answers = await asyncio.gather(

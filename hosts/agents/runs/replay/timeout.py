@@ -14,9 +14,7 @@ from quorate.hosts.agents.runs.rows import StepRow
 ASKED_WITHIN_S: Final = 5.0
 """The wait for a request that may be blocked on a lock or an event, or may have been replaced."""
 IO_WITHIN_S: Final = 120.0
-"""The additional wait for a request that is blocked on real I/O while other tasks could
-continue.
-"""
+"""The extra wait for a request that is blocked on real I/O while other tasks could go on."""
 
 
 class ReplayTimeout:
