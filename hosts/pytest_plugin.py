@@ -19,6 +19,7 @@ import asyncio
 import difflib
 import functools
 import inspect
+import math
 from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -219,10 +220,10 @@ async def _start(cluster: Cluster, classes: list[Any]) -> None:
     for host in hosts:
         await host.agents.ready(START_TIMEOUT_S)
     kinds = hosts[0].agents.kinds()
-    while any(  # noqa: ASYNC110 - what one host says reaches the others when they have applied it
-        len(host.agents.classes().get(kind, {})) < len(hosts) for host in hosts for kind in kinds
-    ):
-        await asyncio.sleep(0.01)
+    for host in hosts:
+        while any(len(host.agents.classes().get(kind, {})) < len(hosts) for kind in kinds):
+            host.check()
+            await host.runtime.agents.parts.hosts.changed.wait(math.inf)
 
 
 @pytest.fixture

@@ -263,6 +263,7 @@ class AgentEngine:
             self.parts.terms.on_peer_down(peer)
         else:
             self.parts.calls.finder.check_again()
+            self.parts.hosts.changed.notify()
         self.parts.placement.on_peer(peer, up=up)
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
@@ -304,6 +305,7 @@ class AgentEngine:
         parts = self.parts
         self._stopped = True
         parts.lease.stop()
+        parts.hosts.changed.stop()
         parts.calls.stop(failure)
         for timer in (self._beat, self._check_timer):
             if timer is not None:

@@ -24,6 +24,7 @@ from quorate.core.errors import (
     QuorateError,
     RemovedFromCluster,
 )
+from quorate.core.group.signal import Advance
 from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
@@ -49,7 +50,6 @@ FRAME_BYTES: Final = 128
 """The overhead that is counted for each queued frame."""
 LEAVE_S: Final = 2.0
 """How long a redirected client with no open write gets to disconnect."""
-POLL_S: Final = 0.01
 NOTICE: Final = frames.Request(frames.CALL, 0, name="a notice")
 """A placeholder request for frames that do not answer a call."""
 PLAIN_PULSE: Final = pack((0,), "a pulse")
@@ -69,6 +69,7 @@ class CallHandler:
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
         """(whether the frame waits its turn, its number, the frame)"""
+        self._frame_taken = Advance(host.group.own_loop.create_future)
         self._frame_numbers = count()
         self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
         self._now = host.group.clock.monotonic
@@ -99,6 +100,7 @@ class CallHandler:
             self._sending_since, self._now(), self._sending_bytes, is_last=self._unsent.empty()
         )
         *_, data = await self._unsent.get()
+        self._frame_taken.notify()
         self._sending_since, self._sending_bytes = self._now(), len(data) + FRAME_BYTES
         self._unsent_bytes -= self._sending_bytes
         return data
@@ -126,8 +128,8 @@ class CallHandler:
             await asyncio.sleep(LEAVE_S)
         if self._changing:
             await asyncio.wait(self._changing)
-        while not self._unsent.empty():  # noqa: ASYNC110 - rare, and cheaper than an event per frame
-            await asyncio.sleep(POLL_S)
+        while not self._unsent.empty():
+            await self._frame_taken.wait()
 
     def send_heartbeat(self, data: bytes, addresses: list[bytes]) -> None:
         """Send an encoded heartbeat, unless the client is busy and sends pulses anyway."""

@@ -55,7 +55,6 @@ SETTING_MAX_BYTES: Final = 256 << 10
 """A stored setting that did not fit into the host's row would keep the host from joining."""
 CONNECT_S: Final = 1.0
 """How long the first start that hints at a host waits for the connection to that host."""
-CONNECT_POLL_S: Final = 0.01
 COMING_S: Final = 2.0
 """How long to wait for a reachable host to announce that it runs agents."""
 
@@ -247,9 +246,8 @@ class AgentRpc:
         await overrides.store(self._group, host, change, self._left_s(until))
         # A host that has just died keeps its row until its lease ends.
         while host in self._hosts.rows and not self._is_up(host):
-            if self._now() >= until:
+            if not await self._hosts.changed.wait(until):
                 raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
-            await asyncio.sleep(CONNECT_POLL_S)
         if self._is_up(host):  # earlier releases take the values from the request
             await self._ask(host, SETTINGS, [given, self._left_ms(until), IS_STORED], until)
         await self.catch_up(until)
@@ -280,11 +278,9 @@ class AgentRpc:
         if host not in context.members():
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
-        while host not in self._awaited and self._now() < connects_until:
-            if context.is_up(host):
-                break
-            await asyncio.sleep(CONNECT_POLL_S)
-        self._awaited.add(host)
+        if host not in self._awaited:
+            await self._hosts.changed.until(lambda: context.is_up(host), connects_until)
+            self._awaited.add(host)
         if not self._is_up(host):
             return
         if row is None or row.classes.get(kind, 0) < version:

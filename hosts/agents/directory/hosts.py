@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
+from quorate.consistency.store.waits import Notifier
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
@@ -109,6 +110,8 @@ class AgentHosts:
         self._checked_at: int = -1
         self.changes = 0
         """How often the rows have changed."""
+        self.changed = Notifier(group.own_loop.create_future, group.clock, group.deadlines)
+        """Notified when the rows change, or a host becomes reachable."""
 
     def refresh(self) -> bool:
         """Reload the rows, and return whether they changed."""
@@ -130,6 +133,7 @@ class AgentHosts:
         self._speaks.update((row.id, row.speaks) for row in rows.values())
         self._alive = {row.lease: row.id for row in rows.values()}
         self.changes += 1
+        self.changed.notify()
         return True
 
     def on_leases_gone(self, leases: list[int]) -> None:
@@ -139,6 +143,7 @@ class AgentHosts:
             if host is not None:
                 self._remember(self._rows.pop(host))
                 self.changes += 1
+                self.changed.notify()
 
     def _remember(self, row: HostRow) -> None:
         if row.id == self._group.host_id or self._is_up(row.id):
