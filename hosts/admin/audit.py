@@ -64,7 +64,7 @@ class AuditLog:
         self._orders = self._refused = self._not_understood = 0
         self.http = logging.Logger("quorate.admin.http", logging.ERROR)
         """The HTTP server's logger, which gets a traceback for each malformed request."""
-        self.http.addHandler(_ClientErrorFilter(self.not_understood))
+        self.http.addHandler(_ServerLogHandler(self.not_understood))
 
     def order(self, request: web.Request, operation: str, who: str, end: object) -> None:
         """Count and log a write request. `who` describes the token, and `end` the result."""
@@ -103,7 +103,7 @@ class AuditLog:
         }
 
 
-class _ClientErrorFilter(logging.Handler):
+class _ServerLogHandler(logging.Handler):
     """Reduces client-caused errors to one line. Other errors are bugs and keep their traceback."""
 
     def __init__(self, write: Callable[[str], None]) -> None:

@@ -313,22 +313,20 @@ class AgentEngine:
         if self._watchdog is not None:
             self._watchdog.unlisten(self._on_blocked)
         for part in (
-            *(
-                parts.reminders,
-                parts.durable_messages,
-                parts.local_runs,
-                parts.admissions,
-                parts.run_collector,
-                parts.orphaned_runs,
-                parts.run_index,
-                parts.schedules,
-                parts.job_outbox,
-                parts.timers,
-                parts.ownership,
-                parts.restarts,
-                parts.placement,
-                parts.activations.crashes,
-            ),
+            parts.reminders,
+            parts.durable_messages,
+            parts.local_runs,
+            parts.admissions,
+            parts.run_collector,
+            parts.orphaned_runs,
+            parts.run_index,
+            parts.schedules,
+            parts.job_outbox,
+            parts.timers,
+            parts.ownership,
+            parts.restarts,
+            parts.placement,
+            parts.activations.crashes,
             *(parts.states, parts.migration, parts.migration_target, parts.anonymous),
         ):
             part.stop()
@@ -348,14 +346,12 @@ class AgentEngine:
         parts = self.parts
         await parts.activations.close()
         for part in (
-            *(
-                parts.calls,
-                parts.lease,
-                parts.migration,
-                parts.migration_target,
-                parts.placement,
-                parts.activations.crashes,
-            ),
+            parts.calls,
+            parts.lease,
+            parts.migration,
+            parts.migration_target,
+            parts.placement,
+            parts.activations.crashes,
             *(parts.local_runs, parts.run_collector, parts.schedules),
             parts.job_outbox,
             *(parts.orphaned_runs, parts.admissions),

@@ -108,19 +108,19 @@ class RemoteJobs:
             self._link.check()
             raise OutcomeUnknown(f"{name}: {error}") from error
 
-    async def set_rules(self, left_s: float, queue: str, given: dict[str, Any]) -> None:
+    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
         """See `Jobs.set_rules`. A host of an earlier release cannot store `Retry.on`."""
         try:
-            await self._change("jobs.set_rules", left_s, queue, given)
+            await self._change("jobs.set_rules", left_s, queue, rules)
         except Unsupported:
-            known = {key: one for key, one in given.items() if key not in ("on", "stages_on")}
+            known = {key: one for key, one in rules.items() if key not in ("on", "stages_on")}
             if known.get("key_limit"):
                 raise _too_old("key_limit=") from None
             known.pop("key_limit", None)  # such a host has no limit
-            if known == given:
+            if known == rules:
                 raise
             await self._change("jobs.set_rules", left_s, queue, known)
-            if given.keys() & {"on", "stages_on"}:
+            if rules.keys() & {"on", "stages_on"}:
                 log.warning(
                     "queue %r: the host runs an earlier release and cannot store Retry(on=); pass "
                     "the same retry= to every worker",

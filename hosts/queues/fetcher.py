@@ -90,23 +90,19 @@ class JobFetcher:
 
     async def next(self) -> Shown | None:
         """Wait for a job. Return None if this process may not start jobs now."""
-        ticket: asyncio.Future[Shown | None] = self._loop.create_future()
+        job: asyncio.Future[Shown | None] = self._loop.create_future()
         if not self._waiting:
             self.wake()
-        self._waiting[ticket] = slot = self._capacity and asyncio.current_task()
+        self._waiting[job] = slot = self._capacity and asyncio.current_task()
         if self._capacity:
             self._capacity.release(slot)
         try:
-            return await ticket
+            return await job
         except asyncio.CancelledError:
-            self._waiting.pop(ticket, None)
-            if (
-                ticket.done()
-                and not ticket.cancelled()
-                and not ticket.exception()
-                and ticket.result()
-            ):
-                self._workers.hand_back(self._queue, [ticket.result()])
+            self._waiting.pop(job, None)
+            # The job may have arrived in the same iteration as the cancellation.
+            if job.done() and not job.cancelled() and not job.exception() and job.result():
+                self._workers.hand_back(self._queue, [job.result()])
             if not self._waiting:
                 self.wake()
             raise
