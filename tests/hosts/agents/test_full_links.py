@@ -61,7 +61,7 @@ def test_an_answer_that_is_thrown_away_is_noticed(
     def throw_away(self: Outbox, peer: str, row: Row) -> None:
         row[1]()
 
-    monkeypatch.setattr(Outbox, "_keep_or_tell", throw_away)
+    monkeypatch.setattr(Outbox, "_buffer_or_fail", throw_away)
     assert any(isinstance(one, OutcomeUnknown) for one in world.run(answers(world)))
 
 
@@ -79,6 +79,6 @@ async def test_who_waits_for_too_much_is_told_at_once(world: World) -> None:
                 await late
         assert now() - began < 20, "long before the deadline"
         outbox = b.runtime.agents.parts.outbox
-        rows = [row for kept in outbox._kept.values() for row in kept]
+        rows = [row for kept in outbox._buffered.values() for row in kept]
         assert sum(len(row[0][2]) for row in rows if row[0][0] == wire.REPLY) <= KEPT_BYTES_MAX
     assert [await one for one in asks[:2]] == [[large, None]] * 2

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorate.hosts.agents.activation.priority_mailbox import IN_A_ROW, RankedMailbox
+from quorate.hosts.agents.activation.priority_mailbox import IN_A_ROW, PriorityMailbox
 from quorate.hosts.model.message import Message
 from tests.hosts.agents.conftest import World, until
 from tests.hosts.agents.people import Scribe
@@ -17,7 +17,7 @@ def message(name: str, priority: str | None = None) -> Message:
 
 
 def test_high_goes_first_and_nobody_waits_for_ever() -> None:
-    mailbox = RankedMailbox([message("normal")])
+    mailbox = PriorityMailbox([message("normal")])
     mailbox.append(message("low", "low"))
     order: list[str] = []
     for _ in range(IN_A_ROW + 2):
@@ -32,7 +32,7 @@ def test_high_goes_first_and_nobody_waits_for_ever() -> None:
 
 def test_as_a_whole_it_is_in_the_order_of_arrival() -> None:
     came = [message("1", "low"), message("2"), message("3", "high"), message("4", "normal")]
-    mailbox = RankedMailbox(came)
+    mailbox = PriorityMailbox(came)
     assert list(mailbox) == came and len(mailbox) == 4
     mailbox.remove(came[1])
     assert [mailbox.popleft().method for _ in range(3)] == ["3", "4", "1"]

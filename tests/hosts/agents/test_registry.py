@@ -246,13 +246,13 @@ async def test_a_host_that_has_not_heard_of_an_agent_yet_asks_the_group_before_i
     directory = b.runtime.agents.parts.directory
     await a.agents.start(Scribe, name, hints={"host": "b"})
     assert name not in b.runtime.agents.here
-    look, read_point, heard = directory.look, group.read_point, list[str]()
+    look, read_point, heard = directory.lookup, group.read_point, list[str]()
 
     async def hear(level: str, timeout: float | None) -> object:
         heard.append(level)
         return await read_point(level, timeout)
 
-    monkeypatch.setattr(directory, "look", lambda of: look(of) if heard else None)
+    monkeypatch.setattr(directory, "lookup", lambda of: look(of) if heard else None)
     monkeypatch.setattr(group, "read_point", hear)
     assert (await a.agents.whereis(name)).host == "b"
     assert heard == ["linearizable"]

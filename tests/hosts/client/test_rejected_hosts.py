@@ -98,7 +98,7 @@ async def test_a_short_refusal_is_only_a_warning(
 
 
 def test_hosts_that_are_only_down_never_count_as_refusing() -> None:
-    seen = rejected_hosts.Refusals()
+    seen = rejected_hosts.RejectedHosts()
     seen.on_no_host(0, refused=True)
     assert seen.have_lasted(rejected_hosts.REFUSED_MAX_S)
     seen.on_no_host(1, refused=False)

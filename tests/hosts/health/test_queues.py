@@ -8,7 +8,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.health import client_registry
 from quorate.hosts.health.queues import UNSERVED_AFTER_S
-from quorate.hosts.queues.consumers import KEPT_S, Roster
+from quorate.hosts.queues.consumers import KEPT_S, ConsumerRegistry
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -39,7 +39,10 @@ async def only_own_consumers(self, queues, timeout_s):
 
 
 BUGS = {
-    "workers of other hosts are missed": ("client_registry.Presence.consumers", only_own_consumers),
+    "workers of other hosts are missed": (
+        "client_registry.ClientRegistry.consumers",
+        only_own_consumers,
+    ),
     "new jobs are reported": ("queues.UNSERVED_AFTER_S", 0),
     "nothing is reported": ("diagnosis._of_queues", lambda _: ()),
 }
@@ -116,7 +119,7 @@ async def test_a_stage_without_a_worker_is_named_unless_a_host_cannot_say(monkey
 @pytest.mark.parametrize("kind", KEPT_S)
 def test_a_consumer_is_forgotten_some_time_after_its_last_request(kind):
     now = [0.0]
-    roster = Roster(lambda: now[0])
+    roster = ConsumerRegistry(lambda: now[0])
     with roster.taking("mail", 0, wait=kind == "take"):
         now[0] += 1e6
         assert roster.consumers() == [("mail", 0, kind, 0, 0)]

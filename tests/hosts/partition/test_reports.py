@@ -63,7 +63,9 @@ class World:
         self.stores = Stores()
         self.partition = Partition(
             "a",
-            look=lambda: Links({"b": True, "c": self.up}, {"b": True, "c": self.up}, tuple("abc")),
+            read_links=lambda: Links(
+                {"b": True, "c": self.up}, {"b": True, "c": self.up}, tuple("abc")
+            ),
             clock=LoopClock(loop),
             scheduler=cast(Scheduler, loop),
             make_future=loop.create_future,

@@ -250,7 +250,7 @@ def test_injected_bug(bug, test, monkeypatch):
 
 
 async def test_a_supervisor_whose_turns_cannot_commit_does_not_spin(monkeypatch):
-    look, times = Keeper._look, []
+    look, times = Keeper._check_children, []
 
     async def failing_look(self):
         await look(self)
@@ -259,7 +259,7 @@ async def test_a_supervisor_whose_turns_cannot_commit_does_not_spin(monkeypatch)
             raise quorate.NoQuorum("its commit was refused")
 
     async with supervised(Supervisor({"db": Db}), 1) as cluster:
-        monkeypatch.setattr(Keeper, "_look", failing_look)
+        monkeypatch.setattr(Keeper, "_check_children", failing_look)
         await cluster.hosts["a"].agents.stop("shop/db")
         await pause(10)
         assert times[99] - times[0] > 1

@@ -84,5 +84,5 @@ def test_it_is_told_once_a_minute_and_met_again(late_until, in_time, told):
     for second in range(300):
         for took_s in [0.2] * in_time + [0.201] * (second < late_until):
             timing.add(took_s, True)
-        found += [second] * window.look(second)
+        found += [second] * window.should_report(second)
     assert found == told and window.shown()["met"]

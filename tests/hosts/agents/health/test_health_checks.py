@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import CorruptStorage
-from quorate.hosts.agents.activation.cpu_meter import Meter
+from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.health import restarts, state_copies
 from quorate.hosts.agents.health.memory import OBJECTS_MAX, weigh
 from quorate.hosts.agents.health.rules import (
@@ -225,7 +225,7 @@ def test_the_meter_counts_running_and_not_waiting() -> None:
             seen.append(error)
         return "done"
 
-    meter = Meter(lambda: now[0])
+    meter = CpuMeter(lambda: now[0])
     driven: Any = meter.drive(work())
     assert driven.send(None) == "wanted"
     now[0] += 100.0
@@ -241,7 +241,7 @@ def test_the_meter_lets_errors_and_ends_through() -> None:
     async def fails() -> None:
         raise KeyError("x")
 
-    meter = Meter(lambda: 0.0)
+    meter = CpuMeter(lambda: 0.0)
     driven: Any = meter.drive(fails())
     with pytest.raises(KeyError):
         driven.send(None)

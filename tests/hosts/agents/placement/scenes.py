@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView, Load
-from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.requirements import Requirements, demand
 from quorate.hosts.agents.placement.selection import BOUND, HostPool
 
 ANY = demand("shop")
@@ -35,7 +35,7 @@ def place_all(
     wanted: Iterable[str],
     pool: HostPool,
     counts: Counts,
-    what: Demand = ANY,
+    what: Requirements = ANY,
 ) -> dict[str, HostView]:
     """Place the agents in order. Each placement counts towards the next decision."""
     placed: dict[str, HostView] = {}
@@ -94,7 +94,7 @@ def pools(draw: st.DrawFn, *, most: int = 8, always: bool = False) -> HostPool:
 
 
 @st.composite
-def demands(draw: st.DrawFn) -> Demand:
+def demands(draw: st.DrawFn) -> Requirements:
     return demand(
         "shop",
         draw(st.integers(1, 2)),

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import HostPool, explain, short_of
 from tests.hosts.agents.placement.scenes import (
     ANY,
@@ -30,7 +30,7 @@ def where(name: str) -> str:
     return WHERE.get(name, "")
 
 
-def obeys_needs(view: HostView, what: Demand) -> bool:
+def obeys_needs(view: HostView, what: Requirements) -> bool:
     """Written out apart from the product, so that both must be wrong to agree."""
     return (
         not view.draining
@@ -46,7 +46,7 @@ def obeys_needs(view: HostView, what: Demand) -> bool:
 @given(pools(), st.lists(demands(), max_size=40), st.randoms(use_true_random=False))
 @settings(max_examples=150, deadline=None)
 def test_needs_and_quotas_hold_for_every_agent(
-    pool: HostPool, wanted: list[Demand], chance: Any
+    pool: HostPool, wanted: list[Requirements], chance: Any
 ) -> None:
     counts = Counts()
     for at, what in enumerate(wanted):
@@ -136,7 +136,7 @@ def test_what_a_dead_host_had_is_shared_by_all_others(number: int, agents: int, 
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), demands(), st.booleans()), max_size=60))
-def test_counts_come_back_to_nothing(events: list[tuple[int, Demand, bool]]) -> None:
+def test_counts_come_back_to_nothing(events: list[tuple[int, Requirements, bool]]) -> None:
     counts, kept = Counts(), []
     for lease, what, goes in events:
         counts.take(lease, what)

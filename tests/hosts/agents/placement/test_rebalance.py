@@ -16,7 +16,7 @@ from quorate.hosts.agents.placement.rebalance import (
     levelled,
     rebalance,
 )
-from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.requirements import Requirements, demand
 from quorate.hosts.agents.placement.selection import HostPool
 from tests.hosts.agents.placement.scenes import (
     ANY,
@@ -37,15 +37,15 @@ class Place:
     def __init__(self, views: list[HostView]) -> None:
         self.pool = HostPool(views)
         self.counts = Counts()
-        self.agents: dict[str, dict[str, Demand]] = {view.id: {} for view in views}
+        self.agents: dict[str, dict[str, Requirements]] = {view.id: {} for view in views}
         self.moves: list[Move] = []
         self.levelled: frozenset[str] = frozenset()
 
-    def put(self, host_id: str, name: str, what: Demand = ANY) -> None:
+    def put(self, host_id: str, name: str, what: Requirements = ANY) -> None:
         self.counts.take(self.pool.by_id[host_id].lease, what)
         self.agents[host_id][name] = what
 
-    def fill(self, host_id: str, number: int, what: Demand = ANY) -> None:
+    def fill(self, host_id: str, number: int, what: Requirements = ANY) -> None:
         for name in names(number, f"{host_id}-{len(self.agents[host_id])}"):
             self.put(host_id, name, what)
 

@@ -10,7 +10,7 @@ from hypothesis import given
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.requirements import Requirements, demand
 from tests.hosts.agents.placement.scenes import demands
 
 MISTAKES: list[tuple[dict[str, Any], str]] = [
@@ -76,17 +76,17 @@ def test_one_slot_is_what_every_agent_takes_and_is_not_written_down() -> None:
 
 
 @given(demands())
-def test_it_travels_in_the_spec(what: Demand) -> None:
+def test_it_travels_in_the_spec(what: Requirements) -> None:
     travelled = codec.decode_value(codec.encode_value(what.to_plain()))
-    assert Demand.from_plain(travelled) == what
+    assert Requirements.from_plain(travelled) == what
 
 
 def test_what_a_newer_version_added_is_left_out() -> None:
     plain = {"kind": "shop", "version": 1, "hints": {"near": "x", "moon": "full"}, "tide": 3}
-    assert Demand.from_plain(plain) == demand("shop", hints={"near": "x"})
+    assert Requirements.from_plain(plain) == demand("shop", hints={"near": "x"})
 
 
 @pytest.mark.parametrize("plain", [7, ["shop"], {"kind": 3}, {"kind": "a", "version": "new"}])
 def test_what_cannot_have_been_written_is_refused(plain: Any) -> None:
     with pytest.raises(UsageError):
-        Demand.from_plain(plain)
+        Requirements.from_plain(plain)

@@ -9,12 +9,12 @@ import pytest
 from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView, Load
-from quorate.hosts.agents.placement.requirements import Demand, demand
+from quorate.hosts.agents.placement.requirements import Requirements, demand
 from quorate.hosts.agents.placement.selection import HostPool, choose, rank
 from tests.hosts.agents.placement.scenes import ANY, check_bound, host, hosts, names, place_all
 
 
-def chosen(what: Demand, views: list[HostView], counts: Counts | None = None) -> set[str]:
+def chosen(what: Requirements, views: list[HostView], counts: Counts | None = None) -> set[str]:
     """Where a hundred agents go that need this, each asked alone."""
     pool = HostPool(views)
     where = {"friend": "b", "foe": "c"}

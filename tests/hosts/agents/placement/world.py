@@ -17,7 +17,7 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, AgentHosts, HostRow, row_value
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.placement.placement import Placement
-from quorate.hosts.agents.placement.requirements import Demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model.classes import Base, Classes
 from quorate.hosts.model.context import LoadSample
 from quorate.hosts.model.spec import Spec
@@ -73,7 +73,7 @@ class Site:
             self.placement.on_leases_gone()
         if machine.agent_changes:
             self.placement.on_applied(list(machine.agent_changes))
-        if self.hosts.look():
+        if self.hosts.refresh():
             self.placement.on_hosts()
 
     async def join(self, **what: Any) -> None:
@@ -152,7 +152,7 @@ class World:
             until = site.group.time.now_ms() / 1000 + within if within else 0.0
             spec = Spec(demand=demand, place_until=until)
             if within:
-                found = site.placement.candidates.find(name, Demand.from_plain(spec.demand))
+                found = site.placement.candidates.find(name, Requirements.from_plain(spec.demand))
             else:
                 found = site.placement.choose(name, spec)
             place: dict[str, Any] = {}

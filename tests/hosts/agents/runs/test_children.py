@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.messaging.proxy_types import MethodsHere
+from quorate.hosts.agents.messaging.proxy_types import LocalMethods
 from quorate.hosts.agents.runs import child_links
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
@@ -55,9 +55,11 @@ each_form = pytest.mark.parametrize("form", FORMS)
 @pytest.fixture(autouse=True)
 def unknown_by_name(monkeypatch):
     """As on a host that lacks the class of the worker."""
-    find = MethodsHere.find
+    find = LocalMethods.find
     monkeypatch.setattr(
-        MethodsHere, "find", lambda self, name, m: None if name == "worker" else find(self, name, m)
+        LocalMethods,
+        "find",
+        lambda self, name, m: None if name == "worker" else find(self, name, m),
     )
 
 

@@ -40,7 +40,7 @@ def work(monkeypatch):
         monkeypatch.setattr(cls, name, counted)
 
     monkeypatch.setattr(Machine, "kv_rows", counted_rows)
-    for cls, name in ((Waits, "poll"), (Wait, "left_s"), (Deliveries, "_look")):
+    for cls, name in ((Waits, "poll"), (Wait, "left_s"), (Deliveries, "_deliver_due")):
         count_calls(cls, name)
     return counts
 

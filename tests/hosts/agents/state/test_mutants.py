@@ -35,18 +35,18 @@ def fails(scenario: Coroutine[Any, Any, Any], run: Any) -> None:
 def test_the_local_part_is_done_though_the_strong_one_is_refused(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real = Committer._strongly  # pyright: ignore[reportPrivateUsage]
+    real = Committer._commit_strong  # pyright: ignore[reportPrivateUsage]
 
     async def first_locally(self: Any, buffer: Any, local: Any, marks: Any, until: float) -> Any:
         if local is not None:
-            await self._locally(buffer, local, None, until)
+            await self._apply_local(buffer, local, None, until)
         return await real(self, buffer, local, marks, until)
 
     async def scenario() -> None:
         agent = await world.agent()
         await both(agent, 1)
         await world.place("b").take(agent.holder.record)
-        monkeypatch.setattr(Committer, "_strongly", first_locally)
+        monkeypatch.setattr(Committer, "_commit_strong", first_locally)
         await fenced_leaves_nothing(agent)
 
     fails(scenario(), world.run)
@@ -116,7 +116,7 @@ def test_nothing_is_counted(world: World, monkeypatch: pytest.MonkeyPatch) -> No
             return
         raise AssertionError("more than it may keep")
 
-    monkeypatch.setattr(quota, "look", nothing)
+    monkeypatch.setattr(quota, "check_usage", nothing)
     monkeypatch.setattr("quorate.hosts.agents.state.commit.apply_quickly", lambda *_: None)
     fails(scenario(), world.run)
 
