@@ -20,7 +20,7 @@ from quorate.core.errors import (
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
-from tests.hosts.agents.reminders.world import MiniEngine, World, told
+from tests.hosts.agents.reminders.fake_cluster import MiniEngine, World, told
 
 log: list[tuple[Any, ...]] = []
 world_errors: list[QuorateError] = []
@@ -257,12 +257,12 @@ class NoLimit(Restarts):
 
 
 def test_a_restart_without_another_epoch_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.hosts.agents.reminders.world.Restarts", SameEpoch)
+    monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", SameEpoch)
     with pytest.raises(AssertionError):
         test_one_that_hangs_is_started_anew_and_its_former_self_writes_nothing()
 
 
 def test_endless_restarts_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.hosts.agents.reminders.world.Restarts", NoLimit)
+    monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", NoLimit)
     with pytest.raises(AssertionError):
         test_one_that_breaks_too_often_is_given_up_until_it_is_tried_again()

@@ -9,7 +9,7 @@ import pytest
 from quorate.core.errors import AgentNotFound, Fenced, Stopped, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.ownership.monitors import MISSED, NOT_FOUND, Exit
-from tests.hosts.agents.ownership.world import OwnershipWorld, begin, told
+from tests.hosts.agents.ownership.fake_cluster import OwnershipWorld, begin, told
 
 pytestmark = pytest.mark.runner(run=told)
 

@@ -14,7 +14,7 @@ from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.ownership import Ownership
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.model.turn import current_turn
-from tests.hosts.agents.ownership import test_downs, test_owners, world
+from tests.hosts.agents.ownership import fake_cluster, test_downs, test_owners
 
 
 class NeverAcknowledges(DownNotices):
@@ -153,6 +153,6 @@ def test_the_fault_is_found(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module, ownership, scenario = MUTANTS[what]
     test_downs.heard.clear()
     test_downs.failing.clear()
-    monkeypatch.setattr(module, "told", lambda tell: world.told(tell, ownership))
+    monkeypatch.setattr(module, "told", lambda tell: fake_cluster.told(tell, ownership))
     with pytest.raises(AssertionError):
         scenario()

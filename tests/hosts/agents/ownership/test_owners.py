@@ -12,7 +12,7 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.ownership import reasons
 from quorate.hosts.agents.ownership.owner_leases import OWNER_LEASE_S
-from tests.hosts.agents.ownership.world import OwnershipWorld, begin, session, told
+from tests.hosts.agents.ownership.fake_cluster import OwnershipWorld, begin, session, told
 
 pytestmark = pytest.mark.runner(run=told)
 

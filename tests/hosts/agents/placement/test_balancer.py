@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from quorate.hosts.agents.placement.balancer import CALM_S, COOLING_S, EVERY_S, LEFT_ALONE_S
+from tests.hosts.agents.placement.fake_cluster import IDLE, World, told
 from tests.hosts.agents.placement.scenes import names
-from tests.hosts.agents.placement.world import IDLE, World, told
 
 pytestmark = pytest.mark.runner(run=told)
 

@@ -7,8 +7,8 @@ import pytest
 from quorate.core.errors import ClusterAtCapacity
 from quorate.core.machine import commands
 from quorate.hosts.agents.placement.failover import BACKOFF_MAX_S, JOIN_GRACE_S
+from tests.hosts.agents.placement.fake_cluster import World, told
 from tests.hosts.agents.placement.scenes import names
-from tests.hosts.agents.placement.world import World, told
 
 pytestmark = pytest.mark.runner(run=told)
 

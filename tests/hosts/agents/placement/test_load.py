@@ -14,7 +14,7 @@ from quorate.hosts.agents.placement.host_views import STALE_S
 from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter, SystemProbe
 from quorate.hosts.model.context import LoadSample
 from tests.core.group.virtual import run_virtual
-from tests.hosts.agents.placement.world import IDLE, World, told
+from tests.hosts.agents.placement.fake_cluster import IDLE, World, told
 
 pytestmark = pytest.mark.runner(run=told)
 

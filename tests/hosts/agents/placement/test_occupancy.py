@@ -7,8 +7,8 @@ import pytest
 from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.occupancy import PENDING_S, READ_PAGE_AGENTS
 from quorate.hosts.agents.placement.requirements import demand
+from tests.hosts.agents.placement.fake_cluster import World, told
 from tests.hosts.agents.placement.scenes import names
-from tests.hosts.agents.placement.world import World, told
 
 pytestmark = pytest.mark.runner(run=told)
 

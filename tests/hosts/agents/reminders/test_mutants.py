@@ -13,7 +13,7 @@ from quorate.hosts.agents.reminders import due_times
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.model.turn import current_turn
-from tests.hosts.agents.reminders.world import World, told
+from tests.hosts.agents.reminders.fake_cluster import World, told
 
 fails_first: list[str] = []
 

@@ -9,7 +9,7 @@ import pytest
 from quorate.core.errors import Fenced, LimitExceeded, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.reminders.timers import TIMERS_PER_AGENT_MAX, Timers
-from tests.hosts.agents.reminders.world import World, told
+from tests.hosts.agents.reminders.fake_cluster import World, told
 
 pytestmark = pytest.mark.runner(run=told)
 

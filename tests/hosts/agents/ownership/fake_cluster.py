@@ -11,7 +11,7 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.agents.ownership.ownership import Ownership
 from tests.core.group.mini import MiniGroup
 from tests.core.group.virtual import run_virtual
-from tests.hosts.agents.reminders.world import MiniEngine, World
+from tests.hosts.agents.reminders.fake_cluster import MiniEngine, World
 
 SCENARIO_S = 3600.0
 """In virtual time."""
