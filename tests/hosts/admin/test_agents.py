@@ -30,7 +30,7 @@ def client_of(cluster: RunningCluster) -> AdminClient:
 
 
 @ALL
-def test_a_life_over_http(quorate_cluster: RunningCluster) -> None:
+def test_an_agent_is_managed_from_start_to_stop_over_http(quorate_cluster: RunningCluster) -> None:
     async def scenario() -> None:
         async with client_of(quorate_cluster) as client:
             name = "shop:ann/7"
@@ -224,7 +224,7 @@ def test_hosts_are_drained_and_labelled(quorate_cluster: RunningCluster) -> None
         ("POST", "/v1/leases/x/keepalive", None, 400),
     ],
 )
-def test_what_is_wrong_is_said(
+def test_invalid_agent_requests_get_a_descriptive_error(
     quorate_cluster: RunningCluster, method: str, path: str, body: Any, status: int
 ) -> None:
     async def scenario() -> None:

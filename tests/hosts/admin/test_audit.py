@@ -72,7 +72,7 @@ def test_looking_leaves_no_line(caplog: pytest.LogCaptureFixture) -> None:
     assert admin_log(caplog) == []
 
 
-def test_an_order_that_nobody_waits_for_is_told_too(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_write_whose_caller_has_left_is_audited_too(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
         spy(host.kv, "put", side_effect=hang)
         assert (await http.put(f"{url}/v1/kv/k?timeout=0.05", json=1)).status == 504
@@ -81,7 +81,7 @@ def test_an_order_that_nobody_waits_for_is_told_too(caplog: pytest.LogCaptureFix
     assert admin_log(caplog)[0].endswith("without a token: 504")
 
 
-def test_who_is_refused_is_told_a_few_times_and_then_counted(
+def test_refusals_are_logged_a_few_times_and_then_counted(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     tries = LINES_MAX + 7
@@ -106,7 +106,7 @@ def test_who_is_refused_is_told_a_few_times_and_then_counted(
     assert "a-wrong-token" not in caplog.text
 
 
-def test_what_is_no_http_is_one_line_without_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
+def test_malformed_http_logs_one_line_without_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
         reader, writer = await asyncio.open_connection(*url.removeprefix("http://").split(":"))
         writer.write(b"GET /livez HTTP/1.1\r\nHost: a\r\nContent-Length: -1\r\n\r\n")

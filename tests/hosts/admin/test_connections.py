@@ -102,7 +102,7 @@ def test_a_request_that_runs_is_never_cut_off_for_another() -> None:
     assert room.closed == ["a"]
 
 
-def test_who_has_gone_takes_no_place() -> None:
+def test_a_disconnected_caller_frees_its_slot() -> None:
     room = Room(1)
     for name in "abc":
         one = room.come(name)

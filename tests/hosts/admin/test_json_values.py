@@ -31,7 +31,7 @@ def test_nan_survives_too() -> None:
     assert back != back
 
 
-def test_what_json_cannot_say_is_shown_and_not_taken_back() -> None:
+def test_values_without_a_json_form_are_shown_but_not_accepted() -> None:
     for value, shown in (
         ({1, 2}, {"$other": "{1, 2}"}),
         (Unreadable("key 'a' cannot be read"), {"$unreadable": "key 'a' cannot be read"}),

@@ -91,7 +91,7 @@ async def test_the_deadline_of_the_caller_reaches_the_host(
     assert [call.kwargs["timeout"] for call in calls] == [1.5, 2.0, 5.0]
 
 
-async def test_wrong_requests_are_told_what_is_wrong_and_change_nothing(
+async def test_invalid_requests_are_explained_and_change_nothing(
     host: Host, http: aiohttp.ClientSession, url: str, /
 ) -> None:
     for path, word in (

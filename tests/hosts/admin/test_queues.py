@@ -14,7 +14,7 @@ pytestmark = pytest.mark.sockets
 
 
 @pytest.mark.runner(run=asyncio.run)
-async def test_the_life_of_a_job(tmp_path, capsys):
+async def test_a_job_is_managed_from_put_to_result_over_http(tmp_path, capsys):
     async with (
         quorate.Host.open(tmp_path / "a", admin="127.0.0.1:0", timeout_s=60) as host,
         aiohttp.ClientSession(f"http://{host.admin_address}") as http,

@@ -78,7 +78,7 @@ async def test_conditions_hold_or_nothing_is_written() -> None:
 
 
 @scenario
-async def test_what_cannot_be_heeded_is_the_fault_of_who_asked(
+async def test_a_request_that_cannot_be_honoured_is_a_client_error(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async with served() as (host, http):
@@ -101,7 +101,7 @@ async def test_what_cannot_be_heeded_is_the_fault_of_who_asked(
 
 
 @scenario
-async def test_who_saw_no_event_misses_none_and_who_goes_frees_its_place(
+async def test_a_watch_without_events_misses_none_and_a_closed_one_frees_its_slot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def next_id(answer: aiohttp.ClientResponse) -> str:

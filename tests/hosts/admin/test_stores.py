@@ -139,7 +139,7 @@ async def test_wrong_words_reach_no_store(
     assert (await http.get(f"{url}/v1/stores/nope/keys/a")).status == 404
 
 
-async def test_what_a_level_cannot_do_now_says_so(
+async def test_an_unavailable_consistency_level_returns_an_error(
     host: Host, http: aiohttp.ClientSession, url: str, /, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     key = f"{url}{CARTS}/keys/ann"

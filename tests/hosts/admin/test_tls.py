@@ -64,7 +64,7 @@ def test_the_command_asks_by_https_whom_it_can_believe(files: MutualTls) -> None
     over_https(files, scenario)
 
 
-def test_who_cannot_speak_tls_is_one_line_of_the_log(
+def test_a_failed_tls_handshake_logs_one_line(
     files: MutualTls, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario(host: Host) -> None:
@@ -126,7 +126,7 @@ def test_files_that_would_guard_nothing_are_refused(
         Host("a", data=tmp_path / "a", admin_tls=tls, **settings)
 
 
-def test_files_that_cannot_be_read_are_said_at_the_start(tmp_path: Path) -> None:
+def test_unreadable_tls_files_are_reported_at_startup(tmp_path: Path) -> None:
     tls = TlsFiles("missing.pem", "missing.key")
     with pytest.raises(ConfigError, match=r"missing\.pem"):
         settings = {"admin": "localhost:0", "admin_token": TOKEN, "admin_tls": tls}

@@ -17,7 +17,7 @@ from tests.hosts.agents import people
 from tests.scenarios import FAST, SCENARIO_S
 
 
-class World:
+class AgentCluster:
     """A running cluster and its event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, cluster: Cluster) -> None:
@@ -47,7 +47,7 @@ class World:
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[World]:
+def world() -> Iterator[AgentCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(begin(cluster), SCENARIO_S))
@@ -55,7 +55,7 @@ def world() -> Iterator[World]:
     for host in cluster.hosts.values():
         host.runtime.agents.parts.placement.balancer.stop()
     try:
-        yield World(loop, cluster)
+        yield AgentCluster(loop, cluster)
     finally:
         loop.run_until_complete(asyncio.wait_for(cluster.stop(), SCENARIO_S))
         loop.run_until_complete(loop.shutdown_asyncgens())

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from quorate import NameTaken
-from tests.hosts.agents.conftest import World
+from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Scribe
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def test_a_request_starts_changes_and_stops_one_life(world: World) -> None:
+async def test_a_request_starts_changes_and_stops_one_incarnation(world: AgentCluster) -> None:
     a, b, c = (host.agents for host in world.hosts)
     name = world.name()
     scribe = await a.start(Scribe, name, request_id="r-1", retry=3)
@@ -32,7 +32,7 @@ async def test_a_request_starts_changes_and_stops_one_life(world: World) -> None
     assert await c.stop(name, retry=2) and not await c.stop(name, retry=2)
 
 
-async def test_a_request_stops_those_that_lived_when_it_came(world: World) -> None:
+async def test_a_request_stops_those_that_lived_when_it_came(world: AgentCluster) -> None:
     a, b, _ = (host.agents for host in world.hosts)
     names = [world.name("many") for _ in range(4)]
     for name in names[:3]:
@@ -43,7 +43,7 @@ async def test_a_request_stops_those_that_lived_when_it_came(world: World) -> No
     assert await a.stop_matching("many") == 1
 
 
-async def test_what_sets_something_may_be_done_twice(world: World) -> None:
+async def test_calls_that_set_a_value_can_be_repeated(world: AgentCluster) -> None:
     a, b, _ = (host.agents for host in world.hosts)
     name = world.name()
     await a.start(Scribe, name, hints={"host": "a"})

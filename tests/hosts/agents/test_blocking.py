@@ -16,7 +16,7 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.blocking import PoolOptions
 from quorate.hosts.model.classes import Base, Classes
-from tests.hosts.agents.conftest import World
+from tests.hosts.agents.conftest import AgentCluster
 from tests.scenarios import run_real
 
 pytestmark = pytest.mark.runner(run=run_real)
@@ -68,7 +68,7 @@ class Ocr(quorate.Agent):
 
 @pytest.mark.runner(fixture="world")
 async def test_a_body_has_its_arguments_and_attributes_and_the_state_is_for_the_loop(
-    world: World,
+    world: AgentCluster,
 ) -> None:
     """In virtual time, where bodies run on the loop."""
 
@@ -156,7 +156,7 @@ async def test_a_queue_has_an_end() -> None:
     pools.stop()
 
 
-def test_mistakes_are_said_where_they_are_made() -> None:
+def test_misuse_of_blocking_is_refused_where_it_occurs() -> None:
     with pytest.raises(UsageError, match="is async"):
 
         @quorate.blocking()

@@ -18,13 +18,13 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.model.context import AgentSettings
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Circle, Patient, Scribe, Shop, Small
 
 pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="world")]
 
 
-async def start(world: World, cls: Any, at: str) -> Any:
+async def start(world: AgentCluster, cls: Any, at: str) -> Any:
     """(name, a proxy on the first host) of a new agent on host `at`."""
     name = world.name()
     await world.hosts[0].agents.start(cls, name, hints={"host": at})
@@ -32,7 +32,7 @@ async def start(world: World, cls: Any, at: str) -> Any:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_messages_of_one_sender_come_in_order(world: World, at: str) -> None:
+async def test_messages_of_one_sender_come_in_order(world: AgentCluster, at: str) -> None:
     _, scribe = await start(world, Scribe, at)
     for number in range(300):
         if number % 7:
@@ -43,7 +43,7 @@ async def test_messages_of_one_sender_come_in_order(world: World, at: str) -> No
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_future_and_a_deadline(world: World, at: str) -> None:
+async def test_a_future_and_a_deadline(world: AgentCluster, at: str) -> None:
     _, scribe = await start(world, Scribe, at)
     pending = scribe.ask.hold()
     assert not pending.done()
@@ -69,8 +69,8 @@ async def test_a_future_and_a_deadline(world: World, at: str) -> None:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_so_many_questions_of_a_host_wait_at_once_and_no_more(
-    world: World, at: str, monkeypatch: pytest.MonkeyPatch
+async def test_the_pending_asks_of_a_host_are_limited(
+    world: AgentCluster, at: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, scribe = await start(world, Scribe, at)
     calls = world.hosts[0].runtime.agents.parts.calls
@@ -95,7 +95,7 @@ async def test_so_many_questions_of_a_host_wait_at_once_and_no_more(
 
 @pytest.mark.parametrize("at", ["a", "b"])
 async def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_from(
-    world: World, at: str
+    world: AgentCluster, at: str
 ) -> None:
     _, scribe = await start(world, Scribe, at)
     with pytest.raises(AgentError) as raised:
@@ -118,7 +118,7 @@ async def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_f
     assert await scribe.note("fine") == 1
 
 
-async def test_an_agent_knows_who_calls(world: World) -> None:
+async def test_an_agent_knows_who_calls(world: AgentCluster) -> None:
     _, first = await start(world, Scribe, "a")
     name, _ = await start(world, Scribe, "b")
     assert (await world.hosts[1].agents.get(name).who())[:2] == ["b", ""]
@@ -126,14 +126,14 @@ async def test_an_agent_knows_who_calls(world: World) -> None:
     assert (host, caller) == ("a", first.name) and epoch > 0
 
 
-async def test_shared_methods_overlap_and_others_do_not(world: World) -> None:
+async def test_shared_methods_overlap_and_others_do_not(world: AgentCluster) -> None:
     _, scribe = await start(world, Scribe, "b")
     overlapping = [scribe.ask.overlap() for _ in range(5)]
     await scribe.open()  # a sixth one, while the five wait
     assert [await one for one in overlapping] == ["overlapped"] * 5
 
 
-async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: World) -> None:
+async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: AgentCluster) -> None:
     one, first = await start(world, Scribe, "a")
     two, _ = await start(world, Scribe, "b")
     assert await first.ask_of(two, "ask_of", one, "read") == []
@@ -144,7 +144,7 @@ async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: Wo
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_agents_that_wait_for_each_other_are_found_and_one_is_told(world: World, at: str) -> None:
+def test_a_deadlock_is_detected_and_one_agent_gets_the_error(world: AgentCluster, at: str) -> None:
     async def scenario() -> None:
         a, _, _ = world.hosts
         names = [world.name() for _ in range(3)]
@@ -164,7 +164,7 @@ def test_agents_that_wait_for_each_other_are_found_and_one_is_told(world: World,
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: World, at: str) -> None:
+async def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: AgentCluster, at: str) -> None:
     for cls in (Small, Patient):
         _, small = await start(world, cls, at)
         here = next(h for h in world.hosts if h.id == at).runtime.agents.here
@@ -186,7 +186,7 @@ async def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: World, at: s
         assert await small.read() == ([0, 1] if cls is Small else [0, 1, 2, 3])
 
 
-async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: World) -> None:
+async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: AgentCluster) -> None:
     a, _, _ = world.hosts
     name = world.name("nobody")
     with pytest.raises(AgentNotFound):
@@ -198,7 +198,7 @@ async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: Worl
     assert "does not exist" in letter.why
 
 
-async def test_options_are_checked_where_they_are_given(world: World) -> None:
+async def test_options_are_checked_where_they_are_given(world: AgentCluster) -> None:
     proxy = world.hosts[0].agents.get("anybody")
     for wrong in ({"timeout": 0}, {"consistency": "weak"}, {"delivery": "twice"}):
         with pytest.raises(UsageError):

@@ -10,13 +10,13 @@ import pytest
 from quorate import options
 from quorate.core.errors import Cancelled, NotCommitted, OutcomeUnknown, Timeout, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Worker
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def start(world: World, at: str) -> tuple[Any, Any]:
+async def start(world: AgentCluster, at: str) -> tuple[Any, Any]:
     """(a proxy on the first host, the object) of a new worker on host `at`."""
     name = world.name()
     first = world.hosts[0]
@@ -29,7 +29,7 @@ async def start(world: World, at: str) -> tuple[Any, Any]:
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("method", ["toil", "deaf", "watch"])
 async def test_a_cancelled_call_is_stopped_and_rolled_back(
-    world: World, at: str, method: str
+    world: AgentCluster, at: str, method: str
 ) -> None:
     worker, there = await start(world, at)
     call = asyncio.create_task(getattr(worker.options(on_cancel="stop"), method)())
@@ -43,8 +43,8 @@ async def test_a_cancelled_call_is_stopped_and_rolled_back(
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_whoever_holds_its_answer_is_told_that_it_was_rolled_back(
-    world: World, at: str
+async def test_the_holder_of_a_cancelled_answer_learns_of_the_rollback(
+    world: AgentCluster, at: str
 ) -> None:
     worker, there = await start(world, at)
     pending = worker.ask.stoppable()
@@ -62,7 +62,7 @@ async def test_whoever_holds_its_answer_is_told_that_it_was_rolled_back(
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("awaited", [True, False])
 async def test_a_call_that_is_tried_again_stops_as_well(
-    world: World, at: str, awaited: bool
+    world: AgentCluster, at: str, awaited: bool
 ) -> None:
     worker, there = await start(world, at)
     again = worker.options(on_cancel="stop", retry=3)
@@ -83,7 +83,7 @@ async def test_a_call_that_is_tried_again_stops_as_well(
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_its_deadline_stops_it_too(world: World, at: str) -> None:
+async def test_its_deadline_stops_it_too(world: AgentCluster, at: str) -> None:
     worker, there = await start(world, at)
     with pytest.raises(Cancelled, match=r"deadline passed; rolled back"):
         await worker.options(timeout=0.2, on_cancel="stop").toil()
@@ -92,7 +92,7 @@ async def test_its_deadline_stops_it_too(world: World, at: str) -> None:
 
 
 @pytest.mark.parametrize("method", ["toil", "ask_and_toil"])
-async def test_what_it_asked_in_turn_is_stopped_as_well(world: World, method: str) -> None:
+async def test_cancellation_propagates_to_nested_asks(world: AgentCluster, method: str) -> None:
     first, one = await start(world, "b")
     second, other = await start(world, "c")
     pending = getattr(first.options(on_cancel="stop").ask, method)(second.name)
@@ -107,7 +107,7 @@ async def test_what_it_asked_in_turn_is_stopped_as_well(world: World, method: st
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize(("method", "how"), [("hold", None), ("pay", "stop")])
 async def test_a_plain_call_and_one_that_finishes_go_on(
-    world: World, at: str, method: str, how: str | None
+    world: AgentCluster, at: str, method: str, how: str | None
 ) -> None:
     worker, there = await start(world, at)
     call = asyncio.create_task(getattr(worker.options(on_cancel=how), method)())
@@ -123,7 +123,7 @@ async def test_a_plain_call_and_one_that_finishes_go_on(
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_method_says_how_long_it_takes(world: World, at: str) -> None:
+async def test_a_method_says_how_long_it_takes(world: AgentCluster, at: str) -> None:
     worker, there = await start(world, at)
     pending = worker.ask.slow(30)
     deadline = pending._message.deadline
@@ -136,7 +136,7 @@ async def test_a_method_says_how_long_it_takes(world: World, at: str) -> None:
     assert await worker.read() == [], "its turn was ended"
 
 
-async def test_a_call_whose_asker_is_gone_is_stopped(world: World) -> None:
+async def test_a_call_whose_asker_is_gone_is_stopped(world: AgentCluster) -> None:
     worker, there = await start(world, "b")
     pending = worker.ask.stoppable()
     await until(lambda: there.lines)
@@ -148,7 +148,7 @@ async def test_a_call_whose_asker_is_gone_is_stopped(world: World) -> None:
     assert not a.parts.calls.finder.pending
 
 
-async def test_a_call_is_stopped_where_its_agent_moved_to(world: World) -> None:
+async def test_a_call_is_stopped_where_its_agent_moved_to(world: AgentCluster) -> None:
     worker, there = await start(world, "b")
     opening = worker.ask.hold()
     await until(lambda: there.gate)
@@ -169,7 +169,7 @@ async def test_a_call_is_stopped_where_its_agent_moved_to(world: World) -> None:
 
 
 async def test_a_host_that_would_ignore_it_gets_no_such_call(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     worker, there = await start(world, "b")
     monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
@@ -179,7 +179,7 @@ async def test_a_host_that_would_ignore_it_gets_no_such_call(
     assert there.lines == ["plain"]
 
 
-def test_what_makes_no_sense_is_refused() -> None:
+def test_invalid_cancellation_options_are_refused() -> None:
     with pytest.raises(UsageError, match="timeout"):
         options(timeout=0)
     with pytest.raises(UsageError, match="stop"):

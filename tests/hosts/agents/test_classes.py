@@ -50,7 +50,7 @@ def test_the_table_of_a_class() -> None:
     assert found.overrides == {"on_start"}
 
 
-def test_an_unknown_method_is_said_with_what_there_is() -> None:
+def test_the_error_for_an_unknown_method_lists_the_known_ones() -> None:
     with pytest.raises(UsageError, match="no method 'totl'; did you mean 'total'"):
         look_at(Cart).method("totl")
 
@@ -66,7 +66,7 @@ def test_an_unknown_method_is_said_with_what_there_is() -> None:
         ("kind", "bad\x00kind", "printable"),
     ],
 )
-def test_a_wrong_option_is_said_at_once(name: str, value: Any, says: str) -> None:
+def test_an_invalid_class_option_is_refused_at_once(name: str, value: Any, says: str) -> None:
     cls = type("Wrong", (quorate.Agent,), {name: value, "__module__": __name__})
     with pytest.raises(UsageError, match=says):
         look_at(cls)
@@ -97,7 +97,7 @@ def test_twice_the_same_class_is_no_error_and_two_of_one_kind_are() -> None:
 
 
 @pytest.mark.parametrize("path", ["nowhere:Cart", f"{__name__}:Nobody", "Cart", "json:dumps"])
-def test_a_class_that_cannot_be_loaded_is_said_to_be_unknown(path: str) -> None:
+def test_a_class_that_cannot_be_loaded_is_reported_as_unknown(path: str) -> None:
     with pytest.raises(UnknownClass, match="class"):
         Classes(BASE).register(path)
     with pytest.raises(UnknownClass, match="no class 'x' is registered"):

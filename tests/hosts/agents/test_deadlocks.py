@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 from quorate import CircularAsk
-from tests.hosts.agents.conftest import World
+from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Circle
 
 
@@ -43,7 +43,7 @@ class Waiter(quorate.Agent):
         return "answer"
 
 
-async def waiters(world: World, *at: str) -> list[Any]:
+async def waiters(world: AgentCluster, *at: str) -> list[Any]:
     Waiter.told = asyncio.Event()
     for host in world.hosts:
         host.agents.register(Waiter)
@@ -54,7 +54,7 @@ async def waiters(world: World, *at: str) -> list[Any]:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.runner(fixture="world")
-async def test_a_circle_is_found_behind_a_full_mailbox(world: World, at: str) -> None:
+async def test_a_circle_is_found_behind_a_full_mailbox(world: AgentCluster, at: str) -> None:
     one, two, crowd = await waiters(world, "a", at, "b")
     first = one.ask.ask_when_told(two.name, "answer")
     others = [crowd.ask.ask_beside(one.name) for _ in range(200)]
@@ -69,7 +69,7 @@ async def test_a_circle_is_found_behind_a_full_mailbox(world: World, at: str) ->
     assert await asyncio.gather(*others) == ["answer"] * 200
 
 
-def test_a_circle_of_very_many_is_found(world: World) -> None:
+def test_a_circle_of_very_many_is_found(world: AgentCluster) -> None:
     async def scenario() -> None:
         a = world.hosts[0].agents
         names = [world.name() for _ in range(120)]
@@ -90,7 +90,7 @@ def test_a_circle_of_very_many_is_found(world: World) -> None:
 
 
 @pytest.mark.runner(fixture="world")
-async def test_who_is_answered_by_a_shared_method_waits_for_nobody(world: World) -> None:
+async def test_a_call_of_a_shared_method_is_not_a_deadlock(world: AgentCluster) -> None:
     one, two = await waiters(world, "a", "b")
     first = one.ask.ask_now(two.name, "answer_slowly")
     await asyncio.sleep(0.3)  # tidy-ok: virtual time

@@ -12,13 +12,13 @@ from quorate.core.errors import AgentError, NotCommitted, UsageError
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import TOLD
 from quorate.hosts.agents.directory.hosts import AgentHosts
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Clerk
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def start(world: World, at: str) -> Any:
+async def start(world: AgentCluster, at: str) -> Any:
     """A proxy on the first host of a new clerk on host `at`."""
     name = world.name("clerk")
     await world.hosts[0].agents.start(Clerk, name, hints={"host": at})
@@ -33,7 +33,7 @@ async def taken(clerk: Any, count: int) -> list[Any]:
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-async def test_what_is_told_arrives_in_order_over_moves(world: World, delivery: str) -> None:
+async def test_tells_arrive_in_order_across_moves(world: AgentCluster, delivery: str) -> None:
     one, two = await start(world, "a"), await start(world, "b")
     for turn in range(6):
         await one.pass_on(delivery, two.name, *range(5 * turn, 5 * turn + 5))
@@ -43,7 +43,7 @@ async def test_what_is_told_arrives_in_order_over_moves(world: World, delivery: 
     assert await taken(two, 30) == [[one.name, number] for number in range(30)]
 
 
-async def test_a_turn_that_is_rolled_back_told_nothing(world: World) -> None:
+async def test_a_turn_that_is_rolled_back_sends_no_tells(world: AgentCluster) -> None:
     one, two = await start(world, "a"), await start(world, "b")
     with pytest.raises(AgentError, match="second thoughts"):
         await one.pass_on("exactly_once", two.name, "never", fails=True)
@@ -52,7 +52,7 @@ async def test_a_turn_that_is_rolled_back_told_nothing(world: World) -> None:
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-async def test_a_program_tells_too(world: World, delivery: Any) -> None:
+async def test_a_program_tells_too(world: AgentCluster, delivery: Any) -> None:
     clerk = await start(world, "b")
     for number in range(20):
         clerk.options(delivery=delivery).tell.take(number)
@@ -61,8 +61,8 @@ async def test_a_program_tells_too(world: World, delivery: Any) -> None:
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-def test_what_raises_too_often_is_a_dead_letter_that_can_be_sent_again(
-    world: World, delivery: Any, monkeypatch: pytest.MonkeyPatch
+def test_a_message_that_fails_too_often_becomes_a_retryable_dead_letter(
+    world: AgentCluster, delivery: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:
         one, two = await start(world, "a"), await start(world, "b")
@@ -82,7 +82,7 @@ def test_what_raises_too_often_is_a_dead_letter_that_can_be_sent_again(
     world.run(scenario())
 
 
-async def test_who_does_not_live_yet_is_told_when_it_does(world: World) -> None:
+async def test_a_message_waits_until_its_recipient_exists(world: AgentCluster) -> None:
     one, name = await start(world, "a"), world.name("later")
     await one.pass_on("exactly_once", name, "hello", "again")
     await asyncio.sleep(1)  # tidy-ok: virtual time
@@ -93,7 +93,7 @@ async def test_who_does_not_live_yet_is_told_when_it_does(world: World) -> None:
     await asyncio.sleep(20)  # tidy-ok: virtual time
 
 
-async def test_handled_messages_leave_nothing(world: World) -> None:
+async def test_handled_messages_leave_nothing(world: AgentCluster) -> None:
     one, two = await start(world, "a"), await start(world, "c")
     for at in range(5):
         await one.pass_on("exactly_once", two.name, *range(20 * at, 20 * at + 20))
@@ -104,7 +104,7 @@ async def test_handled_messages_leave_nothing(world: World) -> None:
 
 
 async def test_a_message_does_not_pay_for_those_before_it(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read: list[int] = []
     range_prefix = KvSpace.range_prefix
@@ -122,8 +122,8 @@ async def test_a_message_does_not_pay_for_those_before_it(
     assert sum(read) < 10 * 60
 
 
-async def test_what_cannot_be_promised_is_refused(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_an_impossible_delivery_guarantee_is_refused(
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, two = await start(world, "a"), await start(world, "b")
     with pytest.raises(UsageError, match="was sent at most once"):

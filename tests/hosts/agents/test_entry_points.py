@@ -14,7 +14,7 @@ from quorate import AgentError, UsageError
 from quorate.core import codec
 from quorate.core.value_checks import VALUE_DEPTH_MAX
 from tests.core.wire.any_value import VALUES, told
-from tests.hosts.agents.conftest import World
+from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Keeper
 
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 20
@@ -22,7 +22,7 @@ EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 20
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("level", ["strong", "eventual"])
-def test_it_comes_out_the_same_or_is_refused(world: World, at: str, level: str) -> None:
+def test_a_value_arrives_unchanged_or_is_refused(world: AgentCluster, at: str, level: str) -> None:
     here = world.hosts[0]
 
     async def doors(value: Any) -> None:
@@ -60,8 +60,8 @@ def test_it_comes_out_the_same_or_is_refused(world: World, at: str, level: str) 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("value", ["\ud800", 1 << 5000, object()], ids=["text", "int", "object"])
 @pytest.mark.runner(fixture="world")
-async def test_what_could_not_travel_is_refused_at_home_too(
-    world: World, at: str, value: Any
+async def test_an_unencodable_value_is_refused_in_local_calls_too(
+    world: AgentCluster, at: str, value: Any
 ) -> None:
     name = world.name("keeper")
     agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
@@ -72,7 +72,7 @@ async def test_what_could_not_travel_is_refused_at_home_too(
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.runner(fixture="world")
 async def test_an_error_with_a_text_that_cannot_be_written_comes_back_too(
-    world: World, at: str
+    world: AgentCluster, at: str
 ) -> None:
     name = world.name("keeper")
     agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})

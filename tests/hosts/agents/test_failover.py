@@ -74,7 +74,7 @@ async def part(*, keeps: str) -> tuple[Cluster, Host]:
     return cluster, host
 
 
-async def test_what_agents_do_on_a_side_without_a_majority() -> None:
+async def test_agents_follow_their_partition_policy_without_a_majority() -> None:
     cluster, host = await part(keeps="a")
     try:
         for other in ("b", "c"):

@@ -16,7 +16,7 @@ from quorate.core.errors import OutcomeUnknown
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.outbox import KEPT_BYTES_MAX, Outbox, Row
 from quorate.hosts.model import envelope as wire
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Keeper, Scribe
 
 
@@ -39,7 +39,7 @@ def full(host: Host) -> Iterator[list[Any]]:
         outbox._send = send
 
 
-async def answers(world: World) -> list[Any]:
+async def answers(world: AgentCluster) -> list[Any]:
     """Of three asks whose answers found no room at first."""
     a, b, _ = world.hosts
     scribe = await a.agents.start(Scribe, world.name(), hints={"host": "b"})
@@ -51,12 +51,12 @@ async def answers(world: World) -> list[Any]:
     return await asyncio.gather(*pending, return_exceptions=True)
 
 
-def test_answers_wait_for_room(world: World) -> None:
+def test_answers_wait_for_room(world: AgentCluster) -> None:
     assert world.run(answers(world)) == [2, 3, 4]
 
 
 def test_an_answer_that_is_thrown_away_is_noticed(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def throw_away(self: Outbox, peer: str, row: Row) -> None:
         row[1]()
@@ -66,7 +66,9 @@ def test_an_answer_that_is_thrown_away_is_noticed(
 
 
 @pytest.mark.runner(fixture="world")
-async def test_who_waits_for_too_much_is_told_at_once(world: World) -> None:
+async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
+    world: AgentCluster,
+) -> None:
     a, b, _ = world.hosts
     keeper = await a.agents.start(Keeper, world.name(), args={"first": 1}, hints={"host": "b"})
     await keeper.echo("hello")

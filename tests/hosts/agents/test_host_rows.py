@@ -6,7 +6,7 @@ from quorate.hosts.agents.directory.hosts import HostRow, read_row, row_value
 ROW = HostRow("a", 7, 1, {"zone": "x"}, {"cpu": 2.0}, {"shop": 1}, draining=False, speaks=2)
 
 
-def told(**changes):
+def row_fields(**changes):
     plain = codec.decode_value(row_value(ROW))
     return {name: value for name, value in {**plain, **changes}.items() if value is not ...}
 
@@ -16,12 +16,12 @@ def test_a_row_comes_back_as_it_was():
 
 
 def test_a_host_of_the_first_release_does_not_say_what_it_understands():
-    assert read_row(codec.encode_value(told(speaks=...))) == ROW._replace(speaks=1)
+    assert read_row(codec.encode_value(row_fields(speaks=...))) == ROW._replace(speaks=1)
 
 
 def test_a_newer_host_may_say_more():
-    assert read_row(codec.encode_value(told(colour="red"))) == ROW
+    assert read_row(codec.encode_value(row_fields(colour="red"))) == ROW
 
 
 def test_a_row_without_a_lease_is_none():
-    assert read_row(codec.encode_value(told(lease=...))) is None
+    assert read_row(codec.encode_value(row_fields(lease=...))) is None

@@ -17,7 +17,7 @@ def walk(*happenings: LifecycleEvent) -> Status:
     return status
 
 
-def test_a_life_from_start_to_stop() -> None:
+def test_the_lifecycle_leads_from_start_to_stop() -> None:
     assert walk(H.STARTED, H.IDLE, H.CALLED, H.STARTED, H.STOPS, H.STOPPED) is S.GONE
 
 
@@ -41,7 +41,7 @@ def test_nothing_leads_out_of_gone() -> None:
     assert all(before is not S.GONE for before, _ in TABLE)
 
 
-def test_what_is_no_row_is_our_bug() -> None:
+def test_an_undefined_transition_is_an_internal_error() -> None:
     with pytest.raises(InvariantBroken, match="event 'leaves' in status 'passive'"):
         next_status(S.PASSIVE, H.LEAVES)
 

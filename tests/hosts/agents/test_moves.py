@@ -10,14 +10,14 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentNotFound, NotFound, UsageError
 from quorate.hosts.agents.api import remote
 from quorate.hosts.agents.migration import source
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Scribe, Shop
 from tests.scenarios import FAST, SCENARIO_S, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def test_callers_on_all_hosts_notice_nothing_of_a_move(world: World) -> None:
+async def test_callers_on_all_hosts_notice_nothing_of_a_move(world: AgentCluster) -> None:
     a, _, _ = world.hosts
     name = world.name()
     await a.agents.start(Scribe, name, hints={"host": "a"})
@@ -49,7 +49,7 @@ async def test_callers_on_all_hosts_notice_nothing_of_a_move(world: World) -> No
 
 
 @pytest.mark.parametrize("strategy", ["checkpoint_restore", "state_transfer", "cold_start"])
-async def test_what_moves_with_the_agent(world: World, strategy: str) -> None:
+async def test_what_moves_with_the_agent(world: AgentCluster, strategy: str) -> None:
     a, b, _ = world.hosts
     shop_name, scribe_name = world.name(), world.name()
     shop = await a.agents.start(Shop, shop_name, hints={"host": "a"})
@@ -67,7 +67,7 @@ async def test_what_moves_with_the_agent(world: World, strategy: str) -> None:
     assert await scribe.read() == ([] if strategy == "cold_start" else ["in memory"])
 
 
-async def test_a_move_that_cannot_be_is_said_and_the_agent_stays(world: World) -> None:
+async def test_an_impossible_move_fails_and_the_agent_stays(world: AgentCluster) -> None:
     a, _, _ = world.hosts
     name = world.name()
     scribe = await a.agents.start(Scribe, name, hints={"host": "a"})
@@ -80,7 +80,7 @@ async def test_a_move_that_cannot_be_is_said_and_the_agent_stays(world: World) -
     assert await scribe.note("still here") == 1
 
 
-async def test_draining_a_host_fails_no_call(world: World) -> None:
+async def test_draining_a_host_fails_no_call(world: AgentCluster) -> None:
     a, *_ = world.hosts
     names = [world.name("drained") for _ in range(60)]
     await asyncio.gather(*(a.agents.start(Scribe, name, hints={"host": "c"}) for name in names))

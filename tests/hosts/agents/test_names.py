@@ -9,7 +9,7 @@ from quorate.hosts.model import names
 
 
 @pytest.mark.parametrize("name", ["cart:user:7", "a", "chat/ünïcode", "x" * 256, "with space"])
-def test_what_can_be_printed_is_a_name(name: str) -> None:
+def test_printable_strings_are_valid_names(name: str) -> None:
     assert names.check_name(name) == name
 
 
@@ -26,7 +26,7 @@ def test_what_can_be_printed_is_a_name(name: str) -> None:
         ("\ud800", "cannot be printed"),
     ],
 )
-def test_what_is_no_name_is_said_to_be_none(name: object, says: str) -> None:
+def test_invalid_names_are_refused(name: object, says: str) -> None:
     with pytest.raises(UsageError, match=says):
         names.check_name(name)
 

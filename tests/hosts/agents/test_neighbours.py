@@ -14,7 +14,7 @@ import quorate
 from quorate import AgentError, Overloaded
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.yielding import ROUND_S
-from tests.hosts.agents.conftest import SCENARIO_S, World
+from tests.hosts.agents.conftest import SCENARIO_S, AgentCluster
 
 TURN_S = 0.05
 work: Callable[[float], None] = lambda seconds: None  # noqa: E731 - set by each story
@@ -137,9 +137,7 @@ async def test_one_long_turn_costs_no_host_its_lease_or_leadership(
 
 
 @pytest.mark.runner(run=alone, calls_pending_max=3)
-async def test_so_many_calls_wait_for_answers_as_the_settings_say(
-    cluster: VirtualCluster, /
-) -> None:
+async def test_pending_calls_are_limited_by_the_settings(cluster: VirtualCluster, /) -> None:
     busy = await cluster.hosts["a"].agents.start(Busy, "busy")
     asks = [busy.ask.step() for _ in range(3)]
     with pytest.raises(Overloaded, match="3 unanswered calls"):
@@ -210,8 +208,8 @@ HOW = {
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.runner(fixture="world")
-async def test_whatever_a_method_raises_its_caller_is_told_and_the_agent_goes_on(
-    world: World, at: str
+async def test_any_exception_reaches_the_caller_and_the_agent_continues(
+    world: AgentCluster, at: str
 ) -> None:
     for host in world.hosts:
         host.agents.register(Raises)

@@ -17,7 +17,7 @@ from quorate.core.group.coordination_rows import Rows
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.queues.retries import with_retries
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
@@ -62,7 +62,7 @@ def error_of(call: Any) -> quorate.QuorateError:
     return raised.value
 
 
-async def register(world: World, cls: type[quorate.Agent]) -> None:
+async def register(world: AgentCluster, cls: type[quorate.Agent]) -> None:
     for host in world.hosts:
         host.agents.register(cls)
     await asyncio.sleep(0.5)  # tidy-ok: in virtual time
@@ -114,7 +114,9 @@ def test_a_client_receives_the_outcome_of_any_class() -> None:
 
 
 @pytest.mark.runner(fixture="world")
-async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(world: World) -> None:
+async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(
+    world: AgentCluster,
+) -> None:
     await register(world, Checkout)
     a, name = world.hosts[0], world.name()
     await a.agents.start(Checkout, name, hints={"host": "b"})
@@ -129,7 +131,7 @@ async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(world
 
 
 @pytest.mark.runner(fixture="world")
-async def test_a_start_that_times_out_may_still_succeed(world: World) -> None:
+async def test_a_start_that_times_out_may_still_succeed(world: AgentCluster) -> None:
     await register(world, SlowStarter)
     agents, name = world.hosts[0].agents, world.name()
     with pytest.raises(quorate.Timeout) as raised:

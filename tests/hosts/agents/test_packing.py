@@ -7,11 +7,11 @@ import os
 import pytest
 
 from quorate.hosts.agents.messaging.outbox import packed, unpacked
-from tests.hosts.agents.conftest import World
+from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Keeper
 
 
-def test_what_gets_smaller_is_packed_and_comes_out_as_it_was() -> None:
+def test_a_compressible_batch_is_packed_and_unpacked_unchanged() -> None:
     batch = [[0, 7, "cart:7", b'{"name": "tea", "count": 2}' * 5000]]
     data = packed(batch)
     assert data is not None and len(data) < 10_000 and unpacked(data) == batch
@@ -22,7 +22,7 @@ def test_what_gets_smaller_is_packed_and_comes_out_as_it_was() -> None:
 
 
 @pytest.mark.runner(fixture="world")
-async def test_far_hosts_get_large_messages_packed(world: World) -> None:
+async def test_far_hosts_get_large_messages_packed(world: AgentCluster) -> None:
     a, b, _ = world.hosts
     keeper = await a.agents.start(Keeper, world.name(), hints={"host": "b"})
     outboxes = [host.runtime.agents.parts.outbox for host in (a, b)]

@@ -33,5 +33,5 @@ def test_all_hosts_of_a_part_agree_on_one(name: str, bound_to: str, part: set[st
         assert chosen == bound_to
 
 
-def test_nobody_stands_in_where_nobody_can() -> None:
+def test_there_is_no_stand_in_if_no_host_qualifies() -> None:
     assert policies.stand_in("cart", "a", []) is None

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.hosts.agents.activation.priority_mailbox import IN_A_ROW, PriorityMailbox
 from quorate.hosts.model.message import Message
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Scribe
 
 
@@ -42,7 +42,7 @@ def test_as_a_whole_it_is_in_the_order_of_arrival() -> None:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_busy_agent_takes_what_is_urgent_first(world: World, at: str) -> None:
+def test_a_busy_agent_takes_what_is_urgent_first(world: AgentCluster, at: str) -> None:
     async def scenario() -> None:
         a = world.hosts[0]
         name = world.name()

@@ -16,13 +16,13 @@ from quorate.core.errors import (
 )
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Keeps, Scribe, Shop, Starts
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def test_an_agent_is_found_from_every_host_by_its_name(world: World) -> None:
+async def test_an_agent_is_found_from_every_host_by_its_name(world: AgentCluster) -> None:
     a, b, c = world.hosts
     name = world.name("user:7:cart")
     shop = await a.agents.start(Shop, name, meta={"model": "small"})
@@ -39,7 +39,7 @@ async def test_an_agent_is_found_from_every_host_by_its_name(world: World) -> No
 
 
 async def test_a_name_has_one_holder_and_the_policy_says_what_a_second_start_does(
-    world: World,
+    world: AgentCluster,
 ) -> None:
     a, b, _ = world.hosts
     name = world.name()
@@ -53,7 +53,7 @@ async def test_a_name_has_one_holder_and_the_policy_says_what_a_second_start_doe
     assert await fresh.sell() == 1, "another life, another state"
 
 
-async def test_first_calls_that_race_on_all_hosts_make_one_activation(world: World) -> None:
+async def test_first_calls_that_race_on_all_hosts_make_one_activation(world: AgentCluster) -> None:
     name = world.name()
 
     async def visit(host_at: int) -> int:
@@ -66,7 +66,7 @@ async def test_first_calls_that_race_on_all_hosts_make_one_activation(world: Wor
 
 
 async def test_a_name_is_free_straight_after_death_and_nobody_is_shown_the_corpse(
-    world: World,
+    world: AgentCluster,
 ) -> None:
     a, b, c = world.hosts
     name = world.name()
@@ -83,7 +83,7 @@ async def test_a_name_is_free_straight_after_death_and_nobody_is_shown_the_corps
     assert not await c.agents.stop(name)
 
 
-async def test_state_is_a_lifes_own_unless_the_class_keeps_it(world: World) -> None:
+async def test_state_is_a_lifes_own_unless_the_class_keeps_it(world: AgentCluster) -> None:
     a, b, _ = world.hosts
     shop, keeper = world.name(), world.name()
     await (await a.agents.start(Shop, shop)).sell(3)
@@ -94,7 +94,7 @@ async def test_state_is_a_lifes_own_unless_the_class_keeps_it(world: World) -> N
     assert await (await b.agents.start(Keeps, keeper)).get() == 7
 
 
-async def test_lists_are_pages_in_the_order_of_names(world: World) -> None:
+async def test_lists_are_pages_in_the_order_of_names(world: AgentCluster) -> None:
     a, _, _ = world.hosts
     tag = world.name("page").replace(":", "-")
     names = [f"{tag}/{at:02}" for at in range(25)]
@@ -108,7 +108,7 @@ async def test_lists_are_pages_in_the_order_of_names(world: World) -> None:
     assert a.agents.count(tag) == 0
 
 
-async def test_a_watch_tells_of_starts_moves_and_ends_in_order(world: World) -> None:
+async def test_a_watch_tells_of_starts_moves_and_ends_in_order(world: AgentCluster) -> None:
     a, _, _ = world.hosts
     name = world.name("watched")
     seen: list[str] = []
@@ -137,7 +137,7 @@ async def test_a_watch_tells_of_starts_moves_and_ends_in_order(world: World) -> 
 
 
 async def test_a_history_costs_what_is_new_and_what_it_gives(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, *_ = world.hosts
     name, other = world.name(), world.name()
@@ -161,7 +161,9 @@ async def test_a_history_costs_what_is_new_and_what_it_gives(
     assert 0 < len(read) < 10
 
 
-async def test_on_start_runs_once_in_a_life_and_its_failure_is_the_starts(world: World) -> None:
+async def test_on_start_runs_once_per_incarnation_and_its_error_fails_the_start(
+    world: AgentCluster,
+) -> None:
     a, b, _ = world.hosts
     name = world.name()
     agent = await a.agents.start(Starts, name, hints={"host": "a"})
@@ -174,7 +176,7 @@ async def test_on_start_runs_once_in_a_life_and_its_failure_is_the_starts(world:
     assert await (await b.agents.start(Starts, broken)).counts() == [1, 1]
 
 
-async def test_an_agent_may_end_itself_with_its_turn(world: World) -> None:
+async def test_an_agent_may_end_itself_with_its_turn(world: AgentCluster) -> None:
     a, b, _ = world.hosts
     name = world.name()
     agent = await a.agents.start(Starts, name)
@@ -184,7 +186,7 @@ async def test_an_agent_may_end_itself_with_its_turn(world: World) -> None:
         await agent.counts()
 
 
-async def test_what_cannot_be_started_is_said_and_nothing_is_changed(world: World) -> None:
+async def test_an_invalid_start_is_refused_and_changes_nothing(world: AgentCluster) -> None:
     a, _, _ = world.hosts
     for name in ("", "a*b", "~x", "x" * 300):
         with pytest.raises(UsageError):
@@ -200,7 +202,7 @@ async def test_what_cannot_be_started_is_said_and_nothing_is_changed(world: Worl
     assert a.agents.look("x") is None
 
 
-async def test_agents_without_a_name_live_as_long_as_the_request(world: World) -> None:
+async def test_agents_without_a_name_live_as_long_as_the_request(world: AgentCluster) -> None:
     a, b, _ = world.hosts
 
     async def request() -> tuple[str, int]:
@@ -218,8 +220,8 @@ async def test_agents_without_a_name_live_as_long_as_the_request(world: World) -
         await b.agents.get(name).note("too late")
 
 
-async def test_whoever_stops_an_agent_it_has_not_heard_of_yet_waits_until_it_is_gone(
-    world: World,
+async def test_stopping_a_locally_unknown_agent_waits_until_it_is_gone(
+    world: AgentCluster,
 ) -> None:
     """For each pair of hosts, one starts and runs the agent, and the other stops it at once. A
     follower learns of the start only a moment later.
@@ -237,7 +239,7 @@ async def test_whoever_stops_an_agent_it_has_not_heard_of_yet_waits_until_it_is_
 
 
 async def test_a_host_that_has_not_heard_of_an_agent_yet_asks_the_group_before_it_says_no(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The agent is passivated on b, whose replica of the group lacks it until b has asked."""
 

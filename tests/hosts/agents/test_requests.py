@@ -11,14 +11,14 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentError, NotCommitted, OutcomeUnknown, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.state import deduplication
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Keeper, Scribe, Shop
 from tests.scenarios import FAST, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def start(world: World, cls: Any, at: str) -> Any:
+async def start(world: AgentCluster, cls: Any, at: str) -> Any:
     """A proxy on the first host of a new agent on host `at`."""
     name = world.name()
     await world.hosts[0].agents.start(cls, name, hints={"host": at})
@@ -27,7 +27,7 @@ async def start(world: World, cls: Any, at: str) -> Any:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 async def test_a_repeated_request_gets_the_first_answer_on_every_host(
-    world: World, at: str
+    world: AgentCluster, at: str
 ) -> None:
     shop = await start(world, Shop, at)
     assert await shop.options(request_id="order-7").sell(3) == 3
@@ -44,7 +44,7 @@ async def test_a_repeated_request_gets_the_first_answer_on_every_host(
         await shop.options(request_id="order-7").look()
 
 
-async def test_requests_that_wait_together_are_one(world: World) -> None:
+async def test_requests_that_wait_together_are_one(world: AgentCluster) -> None:
     shop = await start(world, Shop, "b")
     asks = [
         host.agents.get(shop.name).options(request_id="once").ask.sell()
@@ -54,7 +54,7 @@ async def test_requests_that_wait_together_are_one(world: World) -> None:
     assert [await ask for ask in asks] == [1] * len(asks)
 
 
-async def test_a_request_that_raised_left_nothing_and_runs_again(world: World) -> None:
+async def test_a_request_that_raised_left_nothing_and_runs_again(world: AgentCluster) -> None:
     scribe = await start(world, Scribe, "b")
     for _ in range(2):
         with pytest.raises(AgentError, match="LookupError"):
@@ -62,14 +62,16 @@ async def test_a_request_that_raised_left_nothing_and_runs_again(world: World) -
     assert await scribe.options(request_id="r").note("fine") == 1
 
 
-async def test_an_agent_without_a_name_remembers_in_memory(world: World) -> None:
+async def test_an_agent_without_a_name_remembers_in_memory(world: AgentCluster) -> None:
     scribe = await world.hosts[0].agents.spawn(Scribe)
     for host in world.hosts:
         note = host.agents.get(scribe.name).options(request_id="r").note
         assert await note("once") == 1
 
 
-async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(world: World) -> None:
+async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(
+    world: AgentCluster,
+) -> None:
     shop = await start(world, Shop, "b")
     calls = world.hosts[0].runtime.agents.parts.calls
     for number in range(1, 6):
@@ -87,7 +89,7 @@ async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(world: 
 
 
 async def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop = await start(world, Shop, "b")
 
@@ -103,9 +105,9 @@ async def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
 def test_answers_are_forgotten_after_an_hour() -> None:
     async def scenario() -> None:  # on a host of its own: nobody else keeps answers there
         async with VirtualCluster.local(1, **FAST) as cluster:
-            await told(cluster.hosts["a"])
+            await on_host(cluster.hosts["a"])
 
-    async def told(host: Host) -> None:
+    async def on_host(host: Host) -> None:
         keeper: Any = await host.agents.start(Keeper, "keeper")
         group = host.runtime.group
         await keeper.options(request_id="old").echo("x" * 1000)

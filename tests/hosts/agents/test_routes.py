@@ -27,7 +27,7 @@ def test_a_tell_is_known_to_have_arrived_by_the_answer_to_what_came_after_it() -
     assert route.quiet
 
 
-def test_what_came_back_goes_before_what_is_new() -> None:
+def test_returned_messages_are_sent_before_new_ones() -> None:
     hold = Hold()
     first, second, third, ended = (Message("tell", name) for name in ("1", "2", "3", "x"))
     ended.ended = True

@@ -7,20 +7,20 @@ from typing import Any
 import pytest
 
 from quorate import Agent, AgentNotFound, Host, UnknownClass
-from tests.hosts.agents.conftest import World
+from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Scribe
 
 ROUNDS = 6
 """Each test starts at a different host, so that the leader and the followers take every role."""
 
 
-def turns(world: World) -> list[tuple[Host, Host, Host]]:
+def turns(world: AgentCluster) -> list[tuple[Host, Host, Host]]:
     """(acting host, observing host, third host), with each host in each role."""
     a, b, c = world.hosts
     return [(a, b, c), (b, c, a), (c, a, b), (a, c, b), (b, a, c), (c, b, a)][:ROUNDS]
 
 
-def test_a_start_a_move_and_an_end_are_seen(world: World) -> None:
+def test_a_start_a_move_and_an_end_are_seen(world: AgentCluster) -> None:
     async def scenario(acts: Host, looks: Host, third: Host) -> None:
         name = world.name("seen")
         await acts.agents.start(Scribe, name, hints={"host": acts.id})
@@ -54,7 +54,7 @@ def test_a_start_a_move_and_an_end_are_seen(world: World) -> None:
         world.run(scenario(acts, looks, third))
 
 
-def test_a_class_just_registered_can_be_started_from_every_host(world: World) -> None:
+def test_a_class_just_registered_can_be_started_from_every_host(world: AgentCluster) -> None:
     async def scenario(number: int, has_it: Host, starts: Host) -> None:
         kind = f"late.{number}"
         has_it.agents.register(type("Late", (Agent,), {"kind": kind}))
@@ -72,7 +72,7 @@ def test_a_class_just_registered_can_be_started_from_every_host(world: World) ->
 
 
 @pytest.mark.runner(fixture="world")
-async def test_a_list_is_there_at_once_and_goes_on_when_it_is_awaited(world: World) -> None:
+async def test_a_list_is_there_at_once_and_goes_on_when_it_is_awaited(world: AgentCluster) -> None:
     a, b, _ = world.hosts
     names = [f"pages:{number}" for number in range(5)]
     for name in names:

@@ -38,7 +38,7 @@ TAKE = signature_of(Shop.take, "shop.take")
 
 
 @pytest.mark.parametrize("method", [Shop.plain, Shop.bare])
-def test_what_is_plain_costs_nothing(method):
+def test_plain_signatures_need_no_conversion(method):
     assert signature_of(method, "it") is None
 
 

@@ -15,7 +15,7 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
 from quorate.hosts.model import envelope as wire
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Day, Writer
 
 pytestmark = pytest.mark.runner(fixture="world")
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.runner(fixture="world")
 PIECES = 10_000
 
 
-async def start(world: World, at: str) -> tuple[Any, Any]:
+async def start(world: AgentCluster, at: str) -> tuple[Any, Any]:
     """(a proxy on the first host, the object) of a new writer on host `at`."""
     name = world.name()
     first = world.hosts[0]
@@ -40,7 +40,7 @@ def is_idle(writer: Any) -> bool:
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("method", ["count", "recite"])
 async def test_every_piece_comes_once_and_what_was_written_is_kept(
-    world: World, at: str, method: str
+    world: AgentCluster, at: str, method: str
 ) -> None:
     writer, there = await start(world, at)
     stream = getattr(writer, method)(300)
@@ -51,7 +51,7 @@ async def test_every_piece_comes_once_and_what_was_written_is_kept(
     assert [piece async for piece in getattr(writer, method)(0)] == []
 
 
-async def test_pieces_are_what_the_method_says(world: World) -> None:
+async def test_pieces_are_what_the_method_says(world: AgentCluster) -> None:
     first = world.hosts[0].agents
     name = world.name()
     await first.start(Writer, name, hints={"host": "b"})
@@ -63,7 +63,7 @@ async def test_pieces_are_what_the_method_says(world: World) -> None:
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("how", ["break", "forgotten", "closed", "cancelled", "host down"])
 async def test_the_generator_is_closed_when_its_reader_leaves(
-    world: World, at: str, how: str
+    world: AgentCluster, at: str, how: str
 ) -> None:
     writer, there = await start(world, at)
     if how == "break":
@@ -101,7 +101,7 @@ async def drain(stream: Any) -> int:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("size", [1, 50_000])
-async def test_a_slow_reader_costs_bounded_memory(world: World, at: str, size: int) -> None:
+async def test_a_slow_reader_costs_bounded_memory(world: AgentCluster, at: str, size: int) -> None:
     writer, there = await start(world, at)
     read, ahead = 0, []
     async with aclosing(writer.count(1000, "x" * size)) as stream:
@@ -116,7 +116,7 @@ async def test_a_slow_reader_costs_bounded_memory(world: World, at: str, size: i
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_ten_thousand_pieces_over_a_move(world: World, at: str) -> None:
+async def test_ten_thousand_pieces_over_a_move(world: AgentCluster, at: str) -> None:
     writer, _ = await start(world, at)
     stream = writer.options(request_id="r-1").count(PIECES)
     numbers = [(await anext(stream))["n"] for _ in range(100)]
@@ -131,7 +131,7 @@ async def test_ten_thousand_pieces_over_a_move(world: World, at: str) -> None:
     assert await writer.written() == PIECES, "it ran once"
 
 
-async def test_a_stream_with_a_request_id_survives_its_link(world: World) -> None:
+async def test_a_stream_with_a_request_id_survives_its_link(world: AgentCluster) -> None:
     writer, there = await start(world, "b")
     numbers: list[int] = []
     async for piece in writer.options(request_id="r-1").count(1000):
@@ -143,7 +143,7 @@ async def test_a_stream_with_a_request_id_survives_its_link(world: World) -> Non
 
 
 async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer, _ = await start(world, "b")
     outbox = world.hosts[1].runtime.agents.parts.outbox
@@ -161,7 +161,7 @@ async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
     assert refused
 
 
-async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: World) -> None:
+async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: AgentCluster) -> None:
     writer, there = await start(world, "b")
     kept = writer.options(request_id="r-1")
     assert await drain(kept.count(10)) == 10
@@ -186,7 +186,7 @@ async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: World) -
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_what_ends_a_stream_comes_behind_its_pieces(world: World, at: str) -> None:
+async def test_the_end_of_a_stream_follows_its_items(world: AgentCluster, at: str) -> None:
     writer, _ = await start(world, at)
     numbers: list[int] = []
     with pytest.raises(AgentError, match="no ink"):
@@ -202,7 +202,7 @@ async def test_what_ends_a_stream_comes_behind_its_pieces(world: World, at: str)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_pieces_and_one_answer_are_not_mixed_up(world: World, at: str) -> None:
+async def test_pieces_and_one_answer_are_not_mixed_up(world: AgentCluster, at: str) -> None:
     writer, there = await start(world, at)
     with pytest.raises(UsageError, match="async for"):
         await writer.count(3)
@@ -220,7 +220,7 @@ async def test_pieces_and_one_answer_are_not_mixed_up(world: World, at: str) -> 
 
 
 async def test_a_host_that_knows_no_streams_is_not_asked_for_one(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer, there = await start(world, "b")
     monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)

@@ -12,7 +12,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import NotCommitted, Unavailable
 from quorate.hosts.agents.migration.drain import AT_ONCE_MOVES
-from tests.hosts.agents.conftest import World, settle, until
+from tests.hosts.agents.conftest import AgentCluster, settle, until
 from tests.hosts.agents.people import Scribe, Writer
 from tests.scenarios import FAST, run_scenario
 
@@ -22,7 +22,7 @@ METHODS = ["slow", "read_aloud"]
 """An exclusive turn, and a shared one."""
 
 
-async def start(world: World) -> Any:
+async def start(world: AgentCluster) -> Any:
     a, *_ = world.hosts
     writer = await a.agents.start(Writer, world.name("writer"), hints={"host": "b"})
     assert await writer.written() == 0
@@ -40,12 +40,14 @@ async def read(stream: Any) -> tuple[list[Any], Unavailable | None]:
     return pieces, None
 
 
-def told(method: str, upto: int) -> list[Any]:
+def expected_items(method: str, upto: int) -> list[Any]:
     return [n if method == "slow" else f"{n} on b" for n in range(upto)]
 
 
 @pytest.mark.parametrize("method", METHODS)
-async def test_a_move_waits_for_a_stream_that_ends_in_time(world: World, method: str) -> None:
+async def test_a_move_waits_for_a_stream_that_ends_in_time(
+    world: AgentCluster, method: str
+) -> None:
     a, *_ = world.hosts
     writer = await start(world)
     reading = asyncio.create_task(read(getattr(writer, method)(30, 2.0)))
@@ -54,13 +56,15 @@ async def test_a_move_waits_for_a_stream_that_ends_in_time(world: World, method:
     if method == "read_aloud":
         await asyncio.sleep(30)  # tidy-ok: in virtual time, amid the stream
         assert await writer.options(timeout=1).written() == 0, "others are answered"
-    assert await reading == (told(method, 30), None)
+    assert await reading == (expected_items(method, 30), None)
     assert (await moving).host == "c"
     assert await writer.written() == 0
 
 
 @pytest.mark.parametrize("method", METHODS)
-async def test_a_stream_that_goes_on_is_ended_for_the_move(world: World, method: str) -> None:
+async def test_a_stream_that_goes_on_is_ended_for_the_move(
+    world: AgentCluster, method: str
+) -> None:
     a, *_ = world.hosts
     writer = await start(world)
     reading = asyncio.create_task(read(getattr(writer, method)(1000, 1.0)))
@@ -70,14 +74,16 @@ async def test_a_stream_that_goes_on_is_ended_for_the_move(world: World, method:
     assert (await a.agents.move(writer.name, "c", timeout=20)).host == "c"
     assert 15 < a.runtime.group.clock.monotonic() - began < 17
     pieces, error = await reading
-    assert pieces == told(method, len(pieces)) and 14 <= len(pieces) <= 17
+    assert pieces == expected_items(method, len(pieces)) and 14 <= len(pieces) <= 17
     assert error is not None and error.outcome == "not_applied"
     assert "call again" in str(error)
     assert await behind == 0, "what waited went along"
     assert await read(getattr(writer, method)(0, 1.0)) == ([], None)
 
 
-async def test_ten_thousand_pieces_come_once_while_the_agent_is_to_move(world: World) -> None:
+async def test_ten_thousand_pieces_come_once_while_the_agent_is_to_move(
+    world: AgentCluster,
+) -> None:
     a, *_ = world.hosts
     writer = await start(world)
     stream = writer.count(10_000)
@@ -89,7 +95,7 @@ async def test_ten_thousand_pieces_come_once_while_the_agent_is_to_move(world: W
     assert await writer.written() == 10_000
 
 
-async def test_what_was_not_read_yet_comes_before_the_news(world: World) -> None:
+async def test_unread_items_arrive_before_the_stream_reports_its_end(world: AgentCluster) -> None:
     a, *_ = world.hosts
     writer = await start(world)
     stream = writer.count(1000)
@@ -103,7 +109,7 @@ async def test_what_was_not_read_yet_comes_before_the_news(world: World) -> None
 
 @pytest.mark.parametrize("options", [{"request_id": "r-1"}, {"retry": 3}])
 async def test_a_stream_that_can_be_repeated_begins_again_if_nothing_was_read(
-    world: World, options: dict[str, Any]
+    world: AgentCluster, options: dict[str, Any]
 ) -> None:
     a, *_ = world.hosts
     writer = await start(world)
@@ -120,7 +126,7 @@ async def test_a_stream_that_can_be_repeated_begins_again_if_nothing_was_read(
     assert error is not None, "another run may say other things"
 
 
-async def test_a_move_that_nobody_asked_for_ends_no_stream(world: World) -> None:
+async def test_a_move_that_nobody_asked_for_ends_no_stream(world: AgentCluster) -> None:
     writer = await start(world)
     reading = asyncio.create_task(read(writer.slow(8, 1.0)))
     await until(lambda: world.hosts[1].runtime.agents.here[writer.name].streams())
@@ -128,7 +134,7 @@ async def test_a_move_that_nobody_asked_for_ends_no_stream(world: World) -> None
         move = host.runtime.agents.parts.migration.move
         with pytest.raises(NotCommitted, match="an open stream"):
             await move(writer.name, "c", timeout=2, ends_streams=False)
-    assert await reading == (told("slow", 8), None)
+    assert await reading == (expected_items("slow", 8), None)
 
 
 @pytest.mark.parametrize("timeout_s", [60, 10])
@@ -138,7 +144,7 @@ async def test_a_host_is_drained_while_its_agents_give_streams(timeout_s: int) -
 
     async with VirtualCluster.local(3, **FAST) as cluster:  # rebalancing has moved no agent yet
         await settle(*cluster.hosts.values())
-        world = World(cluster.loop, cluster)
+        world = AgentCluster(cluster.loop, cluster)
         a, b, _ = world.hosts
         writers = [await start(world) for _ in range(AT_ONCE_MOVES + 2)]
         silent = [world.name("silent") for _ in range(5)]
@@ -152,7 +158,7 @@ async def test_a_host_is_drained_while_its_agents_give_streams(timeout_s: int) -
         assert await draining >= len(writers) + len(silent)
         assert a.runtime.group.clock.monotonic() - began < min(21, timeout_s)
         for pieces, error in await asyncio.gather(*reading):
-            assert pieces == told("slow", len(pieces))
+            assert pieces == expected_items("slow", len(pieces))
             assert (error is None) == (len(pieces) == 20) == (timeout_s == 60)
 
 
@@ -163,7 +169,7 @@ async def test_a_stream_reaches_an_agent_that_has_just_moved_to_the_reader(size:
 
     async with VirtualCluster.local(size, **FAST) as cluster:
         await settle(*cluster.hosts.values())
-        world = World(cluster.loop, cluster)
+        world = AgentCluster(cluster.loop, cluster)
         name = (await start(world)).name
         writers = [host.agents.get(Writer, name).options(timeout=5) for host in world.hosts]
 
@@ -180,7 +186,7 @@ async def test_a_stream_reaches_an_agent_that_has_just_moved_to_the_reader(size:
 async def test_a_stream_reaches_a_local_agent_after_the_lease_was_in_doubt() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         await settle(*cluster.hosts.values())
-        name = (await start(World(cluster.loop, cluster))).name
+        name = (await start(AgentCluster(cluster.loop, cluster))).name
         b, network = cluster.hosts["b"], cluster.world.network
         for link in network.of("b"):
             network.block(link, 60)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import AgentError, OutcomeUnknown, Timeout, UsageError
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Impatient, Shop, Starts
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_turn_that_raises_leaves_nothing(world: World, at: str) -> None:
+async def test_a_turn_that_raises_leaves_nothing(world: AgentCluster, at: str) -> None:
     name = world.name()
     shop = await world.hosts[0].agents.start(Shop, name, hints={"host": at})
     await shop.sell(2)
@@ -24,14 +24,14 @@ async def test_a_turn_that_raises_leaves_nothing(world: World, at: str) -> None:
     assert await shop.sell() == 3
 
 
-async def test_a_shared_turn_writes_nothing(world: World) -> None:
+async def test_a_shared_turn_writes_nothing(world: AgentCluster) -> None:
     shop = await world.hosts[0].agents.start(Shop, world.name())
     with pytest.raises(UsageError, match="shared"):
         await shop.write_in_a_shared_turn()
     assert (await shop.report())["note"] is None
 
 
-async def test_a_turn_that_never_ends_is_interrupted_and_rolled_back(world: World) -> None:
+async def test_a_turn_that_never_ends_is_interrupted_and_rolled_back(world: AgentCluster) -> None:
     agent = await world.hosts[0].agents.start(Impatient, world.name())
     with pytest.raises((Timeout, OutcomeUnknown), match=r"longer than 0\.3 s"):
         await agent.forever()
@@ -39,7 +39,7 @@ async def test_a_turn_that_never_ends_is_interrupted_and_rolled_back(world: Worl
 
 
 async def test_an_idle_agent_leaves_the_memory_and_the_next_message_brings_it_back(
-    world: World,
+    world: AgentCluster,
 ) -> None:
     a, _, _ = world.hosts
     name = world.name()

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.core.errors import AgentError, AgentNotFound, UsageError
-from tests.hosts.agents.conftest import World, until
+from tests.hosts.agents.conftest import AgentCluster, until
 
 pytestmark = pytest.mark.runner(fixture="world")
 
@@ -51,7 +51,7 @@ class Barista(quorate.Agent):
 SMALL = Cup(Size.SMALL, {"sugar"})
 
 
-async def here(world: World) -> list[quorate.Host]:
+async def here(world: AgentCluster) -> list[quorate.Host]:
     """All hosts run the class."""
     for host in world.hosts:
         host.agents.register(Barista)
@@ -65,7 +65,7 @@ async def here(world: World) -> list[quorate.Host]:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_arguments_answers_and_state_keep_their_types(world: World, at: str) -> None:
+async def test_arguments_answers_and_state_keep_their_types(world: AgentCluster, at: str) -> None:
     await here(world)
     host, name = world.cluster.hosts[at], world.name("bar")
     await world.hosts[0].agents.start(Barista, name, hints={"host": "a"})
@@ -84,7 +84,7 @@ async def test_arguments_answers_and_state_keep_their_types(world: World, at: st
     assert isinstance(caught.value, AgentError) and caught.value.wanted == 2
 
 
-async def test_the_first_message_brings_it_up(world: World) -> None:
+async def test_the_first_message_brings_it_up(world: AgentCluster) -> None:
     hosts = await here(world)
     names = [world.name("bar") for _ in hosts]
     for host, name in zip(hosts, names, strict=True):
@@ -99,7 +99,7 @@ async def test_the_first_message_brings_it_up(world: World) -> None:
         await hosts[0].agents.get(world.name("bar")).last()
 
 
-async def test_many_first_messages_start_one_agent(world: World) -> None:
+async def test_many_first_messages_start_one_agent(world: AgentCluster) -> None:
     hosts, name = await here(world), world.name("bar")
     asks = [host.agents.get(Barista, name).ask.make(SMALL) for host in hosts for _ in range(5)]
     assert [await ask for ask in asks] == [SMALL] * 15

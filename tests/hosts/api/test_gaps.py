@@ -114,7 +114,7 @@ def test_a_method_is_an_operation_or_has_a_reason() -> None:
     assert sorted(methods - declared) == listed(NOT_OVER_HTTP)
 
 
-def test_what_a_client_refuses_can_be_requested_by_name_or_has_a_reason() -> None:
+def test_an_operation_that_a_client_refuses_can_be_requested_by_name_or_has_a_reason() -> None:
     by_name = {one.python.lower() for one in OPERATIONS.values() if one.handler}
     by_name |= {name.removeprefix("host.") for name in by_name}
     by_name |= {"members", "partition"}  # Properties, whose methods the test above covers.

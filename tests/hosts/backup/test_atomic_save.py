@@ -39,7 +39,7 @@ def test_a_whole_one_replaces_what_was_there_and_is_its_owners_alone(tmp_path: P
         (coming(WHOLE[:400], Unavailable("host 'b' went away")), "host 'b' went away"),
     ],
 )
-def test_what_did_not_come_whole_leaves_the_old_one(
+def test_an_incomplete_backup_leaves_the_old_file(
     tmp_path: Path, frames: AsyncIterator[bytes], why: str
 ) -> None:
     target = tmp_path / "all.backup"

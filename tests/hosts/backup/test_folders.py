@@ -94,7 +94,7 @@ def test_no_host_starts_from_a_folder_that_was_not_finished_and_it_can_be_made_a
 
 
 @pytest.mark.runner(run=run_real)
-async def test_what_one_message_cannot_hold_comes_in_parts(
+async def test_data_that_exceeds_one_message_comes_in_parts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(handler, "PART_BYTES", 1000)

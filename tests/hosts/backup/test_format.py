@@ -100,7 +100,7 @@ def test_other_files_and_later_formats_are_called_what_they_are(place: Path) -> 
         BackupFile(place.with_name("nowhere")).check()
 
 
-def test_one_that_was_not_finished_says_why(place: Path) -> None:
+def test_an_unfinished_backup_reports_the_reason(place: Path) -> None:
     with pytest.raises(Unavailable, match=r"was not finished: host 'b' went away"):
         check(place, sealed([*parts()[:3], ["failed", "host 'b' went away"]]))
 
@@ -123,7 +123,7 @@ def without(kind: str) -> list[list[Any]]:
         [*parts()[:5], ["conflicts", "carts", [b"\1"]], parts()[-1]],
     ],
 )
-def test_what_makes_no_sense_is_refused_though_its_checksums_hold(
+def test_malformed_content_is_refused_despite_valid_checksums(
     place: Path, wrong: list[list[Any]]
 ) -> None:
     with pytest.raises(CorruptStorage, match="at byte"):

@@ -31,7 +31,7 @@ def paper(folder: Path, *events: Event) -> str:
 STALE = merge(write("a", 0, 1, 1), write("a", 2, 3, 2), read("b", 4, 5, 1))
 
 
-def told(case: Case) -> list[str]:
+def option_words(case: Case) -> list[str]:
     """The options of a case as words."""
     words: list[str] = []
     for name, value in case.options.items():
@@ -47,7 +47,7 @@ def test_every_model_is_checked_from_a_file(tmp_path: Path, capsys: Capture) -> 
                 c for c in (*LINEAR, *GRAPH, *WEAK) if c.model == model and c.verdict == verdict
             )
             file = paper(tmp_path, *merge(*case.told))
-            code = main(["check", file, "--model", model, *told(case)])
+            code = main(["check", file, "--model", model, *option_words(case)])
             out = capsys.readouterr().out
             assert code == CODES[verdict], out
             assert out.startswith(f"{verdict}: {model}, ")
@@ -123,7 +123,7 @@ def test_a_malformed_history_names_its_line(tmp_path: Path, capsys: Capture) -> 
     assert "line 2" in json.loads(capsys.readouterr().err)["detail"]
 
 
-def test_a_torn_end_is_told_with_the_verdict(tmp_path: Path, capsys: Capture) -> None:
+def test_a_torn_end_is_reported_with_the_verdict(tmp_path: Path, capsys: Capture) -> None:
     file = tmp_path / "history.jsonl"
     file.write_text("".join(map(dump, STALE))[:-8], encoding="utf-8")
     assert main(["check", str(file), "--model", "register"]) == 0

@@ -192,7 +192,9 @@ def test_wrong_words_end_with_usage(capsys: Capture) -> None:
     assert "quorate" in capsys.readouterr().out
 
 
-def test_a_missing_key_is_told_from_a_missing_route(capsys: Capture, monkeypatch: Any) -> None:
+def test_a_missing_key_is_distinguished_from_a_missing_route(
+    capsys: Capture, monkeypatch: Any
+) -> None:
     async def scenario(shell: Shell, host: Host) -> None:
         assert await shell.run("kv", "get", "k") == 1
         assert "no key 'k'" in shell.err

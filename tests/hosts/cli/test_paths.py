@@ -130,7 +130,7 @@ async def test_a_key_that_climbs_does_not_leave_its_noun(
     assert await contents(host) == {"b": "precious", "a/../b": "x"}
 
 
-def test_what_names_nothing_is_refused() -> None:
+def test_a_path_argument_that_names_nothing_is_refused() -> None:
     for name in ("", "\udcff"):
         with pytest.raises(UsageError):
             path("kv", name)

@@ -48,7 +48,7 @@ async def put(*addresses: str, **more: Any) -> Any:
 
 
 @scenario
-async def test_who_is_dead_unready_or_unable_is_passed(dead: socket.socket) -> None:
+async def test_dead_unready_and_unable_hosts_are_skipped(dead: socket.socket) -> None:
     async with served() as unready, served() as unable, served() as well:
         override_status(unready, leader=None)
         puts = [spy(host.kv, "put") for host in (unready, unable, well)]
@@ -65,7 +65,7 @@ async def test_who_is_dead_unready_or_unable_is_passed(dead: socket.socket) -> N
 
 
 @scenario
-async def test_who_stands_still_is_sent_no_change(
+async def test_a_stalled_host_is_sent_no_write(
     dead: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorate.hosts.cli.client.PROBE_S", 0.5)
@@ -124,7 +124,7 @@ async def test_a_watch_goes_on_at_the_next_host_with_values_of_any_size() -> Non
         await events.aclose()
 
 
-def test_nobody_at_the_addresses_is_said_in_one_line(
+def test_unreachable_addresses_are_reported_in_one_line(
     dead: socket.socket, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for addresses in (at(dead), f"{at(dead)},https://{at(dead)}"):
@@ -133,7 +133,7 @@ def test_nobody_at_the_addresses_is_said_in_one_line(
 
 
 @pytest.mark.parametrize("address", [",", "a:b", "a:70000", "a:1,:2", "[::1", "::1:7501"])
-def test_what_is_no_address_is_wrong_usage(address: str) -> None:
+def test_an_invalid_address_is_a_usage_error(address: str) -> None:
     with pytest.raises(UsageError, match="a:7501,b:7501"):
         AdminClient(address, None, 5)
 

@@ -105,7 +105,7 @@ async def test_the_token_and_the_certificate_count(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "a", "a:0", "a:x", "a:1,", "ftp://a:1", "u@a:1", ["a:1"]])
-def test_what_names_no_admin_port_is_refused_at_once(text: str) -> None:
+def test_an_address_without_an_admin_port_is_refused_at_once(text: str) -> None:
     with pytest.raises(quorate.ConfigError):
         quorate.connect(text)
 
@@ -132,7 +132,7 @@ async def test_pages_other_protocols_and_other_frames_are_refused() -> None:
 
 
 @scenario
-async def test_what_is_for_hosts_is_refused_in_a_sentence() -> None:
+async def test_host_only_features_are_refused_with_an_explanation() -> None:
     async with connected() as (_, client):
         for name in ("quorate", "quorate.runs", "s:carts"):
             own = client.kv.namespace(name, reserved=True)

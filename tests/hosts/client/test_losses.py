@@ -116,7 +116,7 @@ async def test_a_silent_host_is_left_with_the_lock_and_the_place_in_line() -> No
 
 
 @scenario
-async def test_it_renews_its_lease_and_loses_it_with_the_last_host() -> None:
+async def test_a_client_renews_its_lease_and_loses_it_with_the_last_host() -> None:
     async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
         async with quorate.connect(line.address, **PATIENT) as client:
             ttl = 0.5

@@ -16,7 +16,7 @@ from quorate.core.machine.watches import Space
 from tests.scenarios import FAST, SCENARIO_S
 
 
-class World:
+class HostCluster:
     """A running cluster and its event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, cluster: Cluster) -> None:
@@ -34,19 +34,19 @@ class World:
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[World]:
+def world() -> Iterator[HostCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(cluster.start(), SCENARIO_S))
     try:
-        yield World(loop, cluster)
+        yield HostCluster(loop, cluster)
     finally:
         loop.run_until_complete(asyncio.wait_for(cluster.stop(), SCENARIO_S))
         loop.run_until_complete(loop.shutdown_asyncgens())
         loop.close()
 
 
-def hosts(world: World) -> tuple[Host, Host, Host]:
+def hosts(world: HostCluster) -> tuple[Host, Host, Host]:
     """The three hosts of the shared cluster."""
     a, b, c = world.cluster.hosts.values()
     return a, b, c

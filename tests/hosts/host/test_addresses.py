@@ -116,17 +116,17 @@ async def test_an_address_given_on_purpose_stays_until_the_host_moves(tmp_path: 
 def test_a_host_that_moves_back_before_it_knew_that_the_group_had_heard_tells_it_again(
     tmp_path: Path,
 ) -> None:
-    def told(listen: str, in_group: str) -> str | None:
+    def announced(listen: str, in_group: str) -> str | None:
         """What a host that starts at `listen` has to tell."""
         own = OwnAddress("a", Settings(listen=listen), tmp_path)
         return own.moved_to(Configuration.of([Member("a", in_group)]))
 
-    assert told("one:1", in_group="one:1") is None
-    assert told("two:1", in_group="one:1") == "two:1"
-    assert told("one:1", in_group="two:1") == "one:1"
+    assert announced("one:1", in_group="one:1") is None
+    assert announced("two:1", in_group="one:1") == "two:1"
+    assert announced("one:1", in_group="two:1") == "one:1"
 
 
-def test_who_adds_a_host_says_where_it_is_and_who_founds_a_group_only_guesses(
+def test_an_added_address_is_authoritative_and_a_bootstrap_address_is_a_guess(
     tmp_path: Path,
 ) -> None:
     in_group = Configuration.of([Member("b", "two:1")])
@@ -210,19 +210,19 @@ def test_hosts_that_listen_everywhere_find_each_other_where_they_say(tmp_path: P
 
 
 def test_where_others_dial_a_host(tmp_path: Path) -> None:
-    def told(**settings: Any) -> tuple[str | None, str]:
+    def announced(**settings: Any) -> tuple[str | None, str]:
         own = OwnAddress("a", Settings(**settings), tmp_path)
         own.on_listening(settings.get("listen", "127.0.0.1:7401").replace(":0", ":7401"))
         return own.address, own.founders()["a"]
 
     everywhere = {"listen": "0.0.0.0:0"}
-    assert told() == ("127.0.0.1:7401", "127.0.0.1:7401")
-    assert told(**everywhere) == (None, "127.0.0.1:7401")
-    assert told(listen="[::]:7401") == (None, "[::1]:7401")
-    assert told(**everywhere, peers={"a": "0.0.0.0:7401"}) == (None, "127.0.0.1:7401")
-    assert told(**everywhere, peers={"a": "a:9"}) == ("a:9", "a:9")
-    assert told(**everywhere, peers={"a": "a:9"}, advertise="b:8") == ("b:8", "b:8")
-    assert told(**everywhere, advertise="[::5]:0") == ("[::5]:7401", "[::5]:7401")
+    assert announced() == ("127.0.0.1:7401", "127.0.0.1:7401")
+    assert announced(**everywhere) == (None, "127.0.0.1:7401")
+    assert announced(listen="[::]:7401") == (None, "[::1]:7401")
+    assert announced(**everywhere, peers={"a": "0.0.0.0:7401"}) == (None, "127.0.0.1:7401")
+    assert announced(**everywhere, peers={"a": "a:9"}) == ("a:9", "a:9")
+    assert announced(**everywhere, peers={"a": "a:9"}, advertise="b:8") == ("b:8", "b:8")
+    assert announced(**everywhere, advertise="[::5]:0") == ("[::5]:7401", "[::5]:7401")
     for nobody in ("0.0.0.0:7401", "[::]:1", "no port"):
         with pytest.raises(ConfigError):
             Settings(advertise=nobody)
@@ -267,7 +267,7 @@ async def test_a_host_that_knows_nobody_is_taken_in_by_members_that_prove_themse
         assert set(new.runtime.mesh.peers) == set("abc")
 
 
-async def test_nobody_takes_in_a_host_without_the_secret(tmp_path: Path) -> None:
+async def test_a_host_without_the_secret_is_not_admitted(tmp_path: Path) -> None:
     async with (
         Host("a", data=tmp_path / "a", **FAST) as host,
         Host("b", data=tmp_path / "b", join=True, secret=SECRET, **FAST) as waiting,

@@ -26,12 +26,12 @@ from quorate import (
     value,
     version,
 )
-from tests.hosts.host.conftest import World, hosts
+from tests.hosts.host.conftest import HostCluster, hosts
 
 pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(fixture="world")]
 
 
-async def test_a_write_on_one_host_is_read_on_another(world: World) -> None:
+async def test_a_write_on_one_host_is_read_on_another(world: HostCluster) -> None:
     a, b, c = hosts(world)
     receipt = await a.kv.put("users/ann", {"age": 3, "tags": ["x", None, 1.5, b"\0"]}, timeout=2)
     assert (receipt.term > 0, receipt.index > 0, receipt.revision > 0) == (True, True, True)
@@ -48,7 +48,7 @@ async def test_a_write_on_one_host_is_read_on_another(world: World) -> None:
     assert (await a.kv.delete("users/ann")).deleted == 0
 
 
-async def test_compare_and_set_and_namespaces(world: World) -> None:
+async def test_compare_and_set_and_namespaces(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     mine = a.kv.namespace("mine")
     await mine.cas("k", 1, version=0)
@@ -68,7 +68,7 @@ async def test_compare_and_set_and_namespaces(world: World) -> None:
     assert (await mine.delete_prefix("many/")).deleted == 5
 
 
-async def test_transactions_choose_a_branch_and_answer_each_operation(world: World) -> None:
+async def test_transactions_choose_a_branch_and_answer_each_operation(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     await a.kv.put("t/ann", 1)
     done = await b.kv.txn(
@@ -90,7 +90,7 @@ async def test_transactions_choose_a_branch_and_answer_each_operation(world: Wor
 
 
 async def test_an_answer_that_does_not_fit_says_whether_the_transaction_was_done(
-    world: World,
+    world: HostCluster,
 ) -> None:
     a, *_ = hosts(world)
     for key in ("big/1", "big/2"):
@@ -104,7 +104,9 @@ async def test_an_answer_that_does_not_fit_says_whether_the_transaction_was_done
     assert told.value.outcome == "not_applied"
 
 
-def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(world: World) -> None:
+def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(
+    world: HostCluster,
+) -> None:
     async def scenario() -> None:
         a, b, _ = hosts(world)
         watch = b.kv.watch("w/", from_revision=None)
@@ -133,7 +135,7 @@ def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(world
     world.run(scenario())
 
 
-async def test_names_are_bound_once_and_found_everywhere(world: World) -> None:
+async def test_names_are_bound_once_and_found_everywhere(world: HostCluster) -> None:
     a, b, c = hosts(world)
     bound = await a.registry.register("cart:7", "a", {"kind": "cart"})
     with pytest.raises(NameTaken) as caught:
@@ -165,7 +167,7 @@ async def test_names_are_bound_once_and_found_everywhere(world: World) -> None:
     assert kinds == ["registered", "registered", "updated", "removed", "registered"]
 
 
-async def test_racing_registrations_on_three_hosts_have_one_winner(world: World) -> None:
+async def test_racing_registrations_on_three_hosts_have_one_winner(world: HostCluster) -> None:
     a, b, c = hosts(world)
     for n in range(10):
         answers = await asyncio.gather(
@@ -178,7 +180,7 @@ async def test_racing_registrations_on_three_hosts_have_one_winner(world: World)
         assert {loser.holder.epoch for loser in losers} == {winners[0].epoch}  # type: ignore[attr-defined]
 
 
-async def test_wrong_calls_say_what_is_wrong_and_change_nothing(world: World) -> None:
+async def test_wrong_calls_say_what_is_wrong_and_change_nothing(world: HostCluster) -> None:
     a, _, _ = hosts(world)
     await a.ready()
     sent = a.group.submitter.statistics()["submitted_total"]
@@ -201,7 +203,7 @@ async def test_wrong_calls_say_what_is_wrong_and_change_nothing(world: World) ->
     assert a.group.submitter.statistics()["submitted_total"] == sent, "nothing left the host"
 
 
-async def test_a_watch_of_forgotten_history_says_so(world: World) -> None:
+async def test_a_watch_of_forgotten_history_says_so(world: HostCluster) -> None:
     a, _, _ = hosts(world)
     await a.kv.put("x", 1)
     events = a.machine._events
@@ -215,7 +217,7 @@ async def test_a_watch_of_forgotten_history_says_so(world: World) -> None:
         events.oldest_revision = oldest
 
 
-async def test_leadership_is_handed_over_and_the_status_shows_it(world: World) -> None:
+async def test_leadership_is_handed_over_and_the_status_shows_it(world: HostCluster) -> None:
     a, b, c = hosts(world)
     leader = await world.cluster.leader()
     target = next(host for host in (a, b, c) if host is not leader)
@@ -228,7 +230,7 @@ async def test_leadership_is_handed_over_and_the_status_shows_it(world: World) -
     assert a.statistics()["group"]
 
 
-async def test_cancelled_calls_leave_nothing_behind(world: World) -> None:
+async def test_cancelled_calls_leave_nothing_behind(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     tasks_before = len(asyncio.all_tasks())
     for _ in range(5):

@@ -68,6 +68,6 @@ async def test_hosts_found_grow_and_all_move_by_one_name(tmp_path, name):
 
 
 @pytest.mark.parametrize("peers", ["hosts.test:7400", "dns:hosts.test", "dns:x:0", "", None])
-def test_what_is_no_name_with_a_port_is_refused(tmp_path, peers):
+def test_a_discovery_name_needs_a_host_and_a_port(tmp_path, peers):
     with pytest.raises(quorate.ConfigError):
         quorate.Host("a", data=tmp_path, peers=peers)

@@ -34,7 +34,9 @@ def test_the_first_of_the_empty_hosts_founds_once_all_have_answered() -> None:
 
 @pytest.mark.parametrize("ahead", [False, True])
 @pytest.mark.parametrize("other", [HAS_A_LOG, {}], ids=["has a log", "of an older release"])
-def test_nobody_founds_beside_a_log(ahead: bool, other: dict[str, str | int]) -> None:
+def test_no_group_is_bootstrapped_beside_an_existing_log(
+    ahead: bool, other: dict[str, str | int]
+) -> None:
     verdict = decide("a", "mine", {"b": other, "c": None}, ahead=ahead, waited_s=99.0)
     assert verdict.folders is None and "b has a log" in verdict.waits_for
 
@@ -59,7 +61,7 @@ def test_found_does_not_go_ahead_without_a_majority() -> None:
     assert pair.folders is None
 
 
-async def test_a_host_with_an_empty_folder_is_taken_in_anew() -> None:
+async def test_a_host_with_an_empty_folder_is_readmitted() -> None:
     async with Cluster.local(3, **FAST) as cluster:
         leader = await cluster.leader()
         await leader.kv.put("kept", 1)

@@ -8,12 +8,12 @@ import pytest
 
 import quorate
 from quorate import Host, LockLost, Refused, Timeout
-from tests.hosts.host.conftest import World, changed, hosts
+from tests.hosts.host.conftest import HostCluster, changed, hosts
 
 pytestmark = [pytest.mark.sockets, pytest.mark.runner(fixture="world")]
 
 
-async def test_a_lock_has_a_growing_token_and_waits_its_turn(world: World) -> None:
+async def test_a_lock_has_a_growing_token_and_waits_its_turn(world: HostCluster) -> None:
     a, b, c = hosts(world)
     tokens: list[int] = []
     inside = 0
@@ -33,7 +33,7 @@ async def test_a_lock_has_a_growing_token_and_waits_its_turn(world: World) -> No
     assert a.machine.lock("rebuild") is None
 
 
-async def test_a_lock_that_is_held_refuses_or_times_out(world: World) -> None:
+async def test_a_lock_that_is_held_refuses_or_times_out(world: HostCluster) -> None:
     a, b, c = hosts(world)
     async with a.lock("busy") as lock:
         assert lock.token > 0 and not lock.lost
@@ -48,7 +48,7 @@ async def test_a_lock_that_is_held_refuses_or_times_out(world: World) -> None:
         pass
 
 
-async def test_the_body_is_cancelled_when_the_lease_is_taken_away(world: World) -> None:
+async def test_the_body_is_cancelled_when_the_lease_is_taken_away(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     entered = asyncio.Event()
 
@@ -68,7 +68,7 @@ async def test_the_body_is_cancelled_when_the_lease_is_taken_away(world: World) 
         assert next_one.token > record.token
 
 
-async def test_a_cancelled_holder_releases_at_once(world: World) -> None:
+async def test_a_cancelled_holder_releases_at_once(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     entered = asyncio.Event()
 
@@ -86,7 +86,7 @@ async def test_a_cancelled_holder_releases_at_once(world: World) -> None:
         pass
 
 
-def test_elections_have_one_leader_with_a_growing_term(world: World) -> None:
+def test_elections_have_one_leader_with_a_growing_term(world: HostCluster) -> None:
     async def scenario() -> None:
         a, b, c = hosts(world)
         watching = c.election("cron").observe()
@@ -115,7 +115,7 @@ def test_elections_have_one_leader_with_a_growing_term(world: World) -> None:
     world.run(scenario())
 
 
-async def test_leases_take_with_them_what_hangs_on_them(world: World) -> None:
+async def test_leases_take_with_them_what_hangs_on_them(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     lease = await a.leases.grant(5)
     await a.kv.put("alive/a", 1, lease=lease.id)
@@ -129,7 +129,7 @@ async def test_leases_take_with_them_what_hangs_on_them(world: World) -> None:
 
 
 async def test_a_short_lease_is_kept_alive_by_its_holder_and_expires_without_it(
-    world: World,
+    world: HostCluster,
 ) -> None:
     a, b, _ = hosts(world)
     lease = await a.leases.grant(0.6)

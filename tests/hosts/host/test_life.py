@@ -169,7 +169,7 @@ async def test_a_host_whose_state_differs_leaves_service_and_the_others_go_on() 
         assert b.state == c.state == "running"
 
 
-def test_a_fatal_error_stops_the_host_and_is_told_to_everybody() -> None:
+def test_a_fatal_error_stops_the_host_and_reaches_all_callers() -> None:
     async def scenario() -> None:
         host = Host.open(cluster_folder / "a", **FAST)
         await host.start()
@@ -334,6 +334,6 @@ async def test_hosts_prove_that_they_know_the_secret() -> None:
             await stranger.ready(0.5)
 
 
-async def test_nobody_listens_beyond_loopback_without_tls(tmp_path: Path) -> None:
+async def test_listening_beyond_loopback_requires_tls(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"(?i)tls"):
         await Host("a", data=tmp_path / "a", listen="0.0.0.0:0", **FAST).start()

@@ -115,7 +115,7 @@ REFUSED: dict[str, Callable[[Host], Awaitable[Any]]] = {
 }
 
 
-def test_what_is_awaited_on_another_loop_is_refused_and_did_nothing(there: Thread) -> None:
+def test_a_call_awaited_on_another_loop_is_refused_without_effect(there: Thread) -> None:
     host = there.host
     lease = there.run(host.leases.grant(5))
     counts = there.run(host.agents.get("counter").add(0))
@@ -149,7 +149,7 @@ def test_what_is_awaited_on_another_loop_is_refused_and_did_nothing(there: Threa
     assert host.agents.statistics()["calls"]["pending"] == 0
 
 
-def test_what_needs_no_waiting_works_in_any_thread(there: Thread) -> None:
+def test_synchronous_calls_work_in_any_thread(there: Thread) -> None:
     host = there.host
     assert asyncio.run(host.kv.get("kept", level="local")) == 1
     assert asyncio.run(host.store("plain").get("kept")) == 1

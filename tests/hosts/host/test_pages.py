@@ -7,13 +7,13 @@ import asyncio
 import pytest
 
 from quorate import UsageError
-from tests.hosts.host.conftest import World, hosts
+from tests.hosts.host.conftest import HostCluster, hosts
 
 pytestmark = pytest.mark.sockets
 
 
 @pytest.mark.runner(fixture="world")
-async def test_pages_say_where_the_next_one_and_the_changes_begin(world: World) -> None:
+async def test_pages_say_where_the_next_one_and_the_changes_begin(world: HostCluster) -> None:
     a, b, c = hosts(world)
     keys = ["page/a", "page/a\0", "page/b".ljust(448, "b"), "page/é"]
     await asyncio.gather(*(a.kv.put(key, 1) for key in (*keys, "page0")))
@@ -30,7 +30,7 @@ async def test_pages_say_where_the_next_one_and_the_changes_begin(world: World) 
 
 
 @pytest.mark.runner(fixture="world")
-async def test_a_list_is_a_coroutine(world: World) -> None:
+async def test_a_list_is_a_coroutine(world: HostCluster) -> None:
     a, b, _ = hosts(world)
     await a.kv.put("listed", 1)
     pages = await asyncio.gather(

@@ -46,7 +46,7 @@ def test_all_that_a_host_makes_is_its_owners_alone(no_umask: None, tmp_path: Pat
     assert asyncio.run(use(tmp_path / "deep" / "a")) == []
 
 
-def test_an_old_folder_is_closed_at_the_next_start_and_that_is_said_once(
+def test_an_old_folder_is_made_private_at_the_next_start_and_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     folder = tmp_path / "a"

@@ -18,7 +18,7 @@ async def going_on() -> None:
     await asyncio.Event().wait()
 
 
-def test_what_main_leaves_running_is_stopped(tmp_path: Path) -> None:
+def test_work_that_main_leaves_running_is_stopped(tmp_path: Path) -> None:
     left: list[asyncio.Task[None]] = []
     before = signal.getsignal(signal.SIGTERM)
 
@@ -34,7 +34,7 @@ def test_what_main_leaves_running_is_stopped(tmp_path: Path) -> None:
     assert signal.getsignal(signal.SIGTERM) is before
 
 
-def test_what_main_raises_is_raised() -> None:
+def test_an_exception_of_main_is_propagated() -> None:
     async def main() -> None:
         raise ValueError("no")
 

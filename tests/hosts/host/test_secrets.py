@@ -19,7 +19,7 @@ SECRET = "the secret of this cluster"
 TOKEN = "the-token-of-this-admin-api"
 
 
-def told() -> list[str]:
+def live_reprs() -> list[str]:
     """The repr of every live quorate object."""
     gc.unfreeze()  # a host hides what is older than itself from the collector
     ours = [one for one in gc.get_objects() if str(type(one).__module__).startswith("quorate.")]
@@ -32,7 +32,7 @@ async def test_nothing_of_a_running_host_shows_a_secret_in_its_repr(tmp_path: Pa
     async with Host("a", data=tmp_path / "a", admin="127.0.0.1:0", **secrets, **FAST) as host:
         await host.ready()
         assert (host.settings.secret, host.settings.admin_token) == (SECRET, TOKEN)
-        texts = told()
+        texts = live_reprs()
         assert any(text.startswith("Settings(") for text in texts)
         assert [text for text in texts if SECRET in text or TOKEN in text] == []
 

@@ -95,7 +95,7 @@ def test_renewal_keeps_keys_names_lengths_and_rights():
         ("renew a c", "c.pem is not"),
     ],
 )
-def test_what_is_refused_changes_nothing(line, why):
+def test_a_refused_certificate_command_changes_nothing(line, why):
     before, done = files(), quorate("certs", *line.split())
     assert (done.returncode, files()) == (2, before)
     assert why in done.stderr

@@ -25,7 +25,7 @@ class Clerk(quorate.Agent):
         return 1
 
 
-def told(host, kind="", field="text"):
+def logged(host, kind="", field="text"):
     return [one[field] for one in host.runtime.host_log.recent() if one["kind"].startswith(kind)]
 
 
@@ -49,11 +49,11 @@ async def test_a_new_leader_and_a_quorum_that_goes_and_comes_back(caplog):
         assert len(caplog.records) == lines
         await cluster.restart(old.id)
         await pause(4)
-        assert told(new, "quorum", "kind") == ["quorum.lost", "quorum.back"]
-        assert told(new, "hosts", "level") == ["warning", "warning", "info"]
+        assert logged(new, "quorum", "kind") == ["quorum.lost", "quorum.back"]
+        assert logged(new, "hosts", "level") == ["warning", "warning", "info"]
         await new.leases.grant(2)
-    assert told(new, "lease", "about") == [{"lease": str(lease.id)}]
-    assert told(new, "host.", "kind") == ["host.started", "host.stopped"]
+    assert logged(new, "lease", "about") == [{"lease": str(lease.id)}]
+    assert logged(new, "host.", "kind") == ["host.started", "host.stopped"]
 
 
 async def test_a_failover_is_one_sentence_in_the_whole_cluster():
@@ -62,7 +62,7 @@ async def test_a_failover_is_one_sentence_in_the_whole_cluster():
         await cluster.kill("b")
         await pause(6)
         assert await one.ping() == 1
-        (text,) = [text for host in cluster.hosts.values() for text in told(host, "failover")]
+        (text,) = [text for host in cluster.hosts.values() for text in logged(host, "failover")]
         assert text.startswith("2 agents of host b failed over: ")
 
 
@@ -74,14 +74,14 @@ async def test_a_full_disk_a_snapshot_and_members():
             cluster.world.machines[other.id].disk.model.full = full
             await leader.kv.put("k", 1)
             await pause(4)
-        assert told(other, "disk", "kind") == ["disk.full", "disk.freed"]
+        assert logged(other, "disk", "kind") == ["disk.full", "disk.freed"]
         leader.driver.compact()
         await pause(2)
         async with cluster.make("d", join=True, listen="d:1") as new:
             await leader.members.add("d", "d:1", timeout=20)
-            assert told(new, "snapshot", "kind") == ["snapshot.installed"]
+            assert logged(new, "snapshot", "kind") == ["snapshot.installed"]
             await leader.members.remove("d")
-        assert told(leader, "members") == [
+        assert logged(leader, "members") == [
             "the members are a, b and c",
             "host d at d:1 was added as a non-voting member that is catching up",
             "host d at d:1 is now a voter",
@@ -89,31 +89,29 @@ async def test_a_full_disk_a_snapshot_and_members():
         ]
 
 
-async def test_what_lasts_is_told_once_and_a_flood_is_counted():
+async def test_a_persistent_problem_is_logged_once_and_a_flood_is_counted():
     async with VirtualCluster.local(1) as cluster:
         host = cluster.hosts["a"]
         for n in range(50):
             host.stores.on_problem(f"a clock is {n}.5 s ahead")
             host.stores.on_problem(f"agent 'x{n}' broke")
-        assert len(told(host, "problem")) == FAMILY_EVENTS_MAX
+        assert len(logged(host, "problem")) == FAMILY_EVENTS_MAX
         await pause(WINDOW_S + 1)
-        assert sum("a clock" in text for text in told(host)) == 1
-        assert told(host)[-1].startswith("agent 'x49' broke (and 30 earlier events")
+        assert sum("a clock" in text for text in logged(host)) == 1
+        assert logged(host)[-1].startswith("agent 'x49' broke (and 30 earlier events")
         for n in range(2 * EVENTS_KEPT):
             host.runtime.host_log.tell(f"kind{n}", "long" * 1000)
-        assert list(map(len, told(host))) == [TEXT_CHARS_MAX] * EVENTS_KEPT
+        assert list(map(len, logged(host))) == [TEXT_CHARS_MAX] * EVENTS_KEPT
 
 
-def test_what_comes_back_after_a_quiet_time_is_news():
+def test_a_problem_that_returns_after_a_quiet_period_is_logged_again():
     lasting = RepeatFilter()
     news = [lasting.begins("x", at * QUIET_S) for at in (0, 0.9, 1.8, 3)]
     assert news == [True, False, False, True]
 
 
 @pytest.mark.parametrize(("seconds", "lines"), [(3, 0), (45, 1)])
-async def test_a_leader_task_of_the_leader_that_keeps_failing_is_told_once(
-    monkeypatch, seconds, lines
-):
+async def test_a_leader_task_that_keeps_failing_is_logged_once(monkeypatch, seconds, lines):
     async def refuse(*_):
         raise quorate.Overloaded("no room")
 
@@ -129,7 +127,7 @@ async def test_a_leader_task_of_the_leader_that_keeps_failing_is_told_once(
         why = "keeps failing and will be retried: Overloaded: no room"
         what = ["the maintenance of the queues", "the start of schedule 'tick'"]
         wanted = [f"{one} {why}" for one in what * lines]
-        assert told(host, "problem") == host.stores.problems == wanted
+        assert logged(host, "problem") == host.stores.problems == wanted
         await pause(1)
         assert await host.runs.list("tick@*")
 

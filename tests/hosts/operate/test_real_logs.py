@@ -27,7 +27,7 @@ def test_the_command_writes_json_from_its_level_on(tmp_path, level):
 
 
 @scenario
-async def test_a_peer_that_is_refused_again_and_again_is_told_once(tmp_path, caplog):
+async def test_a_repeatedly_refused_peer_is_logged_once(tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "quorate.wire")
     peers = dict(zip("ab", free_addresses(2), strict=True))
 

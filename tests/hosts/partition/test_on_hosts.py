@@ -51,7 +51,7 @@ def by_key(report: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {row["key"]: row for row in report["diverged"]}
 
 
-async def test_a_cut_and_its_heal_are_told_by_both_sides() -> None:
+async def test_both_sides_report_a_partition_and_its_heal() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
         carts = {host.id: host.store("carts") for host in (a, b, c)}
@@ -92,7 +92,7 @@ async def test_a_cut_and_its_heal_are_told_by_both_sides() -> None:
 
 
 @pytest.mark.parametrize("last", ["a", "c"])
-def test_what_another_host_resolved_first_is_told_with_its_winner(last: str) -> None:
+def test_a_conflict_that_another_host_resolved_is_reported_with_its_winner(last: str) -> None:
     """b reaches c long before a does, and the digests that it compares with a bring the result."""
 
     async def scenario() -> None:
@@ -126,4 +126,4 @@ def test_what_another_host_resolved_first_is_told_with_its_winner(last: str) -> 
 def test_a_host_that_reports_only_what_met_on_it_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PartitionStores, "on_overwritten", lambda self, conflict: None)
     with pytest.raises(AssertionError):
-        test_what_another_host_resolved_first_is_told_with_its_winner("c")
+        test_a_conflict_that_another_host_resolved_is_reported_with_its_winner("c")

@@ -54,7 +54,7 @@ class Stores:
         return "lww", None
 
 
-class World:
+class PartitionedHost:
     """Host a beside b; c is cut off and comes back."""
 
     def __init__(self) -> None:
@@ -104,9 +104,9 @@ class World:
         return self.partition.reports()[0]
 
 
-def told(scenario: Callable[[World], Awaitable[None]]) -> None:
+def run_on_fakes(scenario: Callable[[PartitionedHost], Awaitable[None]]) -> None:
     async def tell() -> None:
-        world = World()
+        world = PartitionedHost()
         try:
             await scenario(world)
         finally:
@@ -115,7 +115,7 @@ def told(scenario: Callable[[World], Awaitable[None]]) -> None:
     run_virtual(tell())
 
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 
 def keys_of(report: dict[str, Any]) -> list[str]:
@@ -123,7 +123,7 @@ def keys_of(report: dict[str, Any]) -> list[str]:
 
 
 def test_the_report_names_what_was_changed_on_both_sides() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: PartitionedHost) -> None:
         for key in ("both", "here only", "there only", "counter", "before"):
             world.change(key, HERE)
         await world.wait(10)
@@ -151,10 +151,12 @@ def test_the_report_names_what_was_changed_on_both_sides() -> None:
         assert (traffic["keys_sent"], traffic["keys_received"]) == (3, 3)
         assert 1.0 <= report["apart_s"] <= 2.5
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
-async def test_conflicts_among_this_side_are_no_news_of_the_heal(world: World, /) -> None:
+async def test_conflicts_within_one_side_are_not_in_the_heal_report(
+    world: PartitionedHost, /
+) -> None:
     await world.cut()
     one, two = world.change("k", HERE), world.change("k", FRIEND)
     world.conflict("k", two, one)
@@ -163,8 +165,8 @@ async def test_conflicts_among_this_side_are_no_news_of_the_heal(world: World, /
     assert (await world.partition.wait_report(1))["diverged"] == []
 
 
-def test_what_came_through_in_a_blip_is_in_the_next_report() -> None:
-    async def scenario(world: World) -> None:
+def test_updates_from_a_brief_reconnection_are_in_the_next_report() -> None:
+    async def scenario(world: PartitionedHost) -> None:
         await world.cut()
         ours = world.change("k", HERE)
         world.up = True
@@ -177,13 +179,13 @@ def test_what_came_through_in_a_blip_is_in_the_next_report() -> None:
         world.stores.caught = True
         assert keys_of(await world.partition.wait_report(1)) == ["k"]
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
 def test_a_cut_that_is_noticed_late_misses_nothing() -> None:
     """What was changed here after the cable broke and before the links noticed."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: PartitionedHost) -> None:
         await world.wait(10)
         world.change("k", HERE)
         await world.wait(3)
@@ -195,10 +197,12 @@ def test_a_cut_that_is_noticed_late_misses_nothing() -> None:
         world.stores.caught = True
         assert keys_of(await world.partition.wait_report(1)) == ["k"]
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
-async def test_what_the_other_side_said_it_has_did_not_diverge(world: World, /) -> None:
+async def test_updates_that_the_other_side_acknowledged_did_not_diverge(
+    world: PartitionedHost, /
+) -> None:
     await world.wait(10)
     world.change("told", HERE)
     world.stores.told = dict(world.stores.at)
@@ -212,8 +216,8 @@ async def test_what_the_other_side_said_it_has_did_not_diverge(world: World, /) 
     assert keys_of(await world.partition.wait_report(1)) == ["not told"]
 
 
-async def test_a_heal_that_breaks_off_is_said_and_the_next_report_has_it_all(
-    world: World, /
+async def test_an_interrupted_heal_is_reported_and_the_next_report_is_complete(
+    world: PartitionedHost, /
 ) -> None:
     await world.cut()
     ours = world.change("k", HERE)
@@ -229,7 +233,7 @@ async def test_a_heal_that_breaks_off_is_said_and_the_next_report_has_it_all(
     assert keys_of(await world.partition.wait_report(2)) == ["k"]
 
 
-async def test_events_are_followed_and_can_be_taken_up_again(world: World, /) -> None:
+async def test_events_are_followed_and_can_be_taken_up_again(world: PartitionedHost, /) -> None:
     seen: list[str] = []
 
     async def follow() -> None:
@@ -292,7 +296,7 @@ def overlooks_the_first_update(patch: pytest.MonkeyPatch) -> None:
 
 MUTANTS: list[tuple[Callable[[pytest.MonkeyPatch], None], Callable[[], None]]] = [
     (forgets_what_came_early, test_the_report_names_what_was_changed_on_both_sides),
-    (forgets_what_came_early, test_what_came_through_in_a_blip_is_in_the_next_report),
+    (forgets_what_came_early, test_updates_from_a_brief_reconnection_are_in_the_next_report),
     (takes_the_cut_for_noticed_at_once, test_a_cut_that_is_noticed_late_misses_nothing),
     (overlooks_the_first_update, test_the_report_names_what_was_changed_on_both_sides),
 ]

@@ -53,7 +53,7 @@ def test_a_reconnect_is_not_a_partition() -> None:
     assert scenario.view.status().state == "whole"
 
 
-def test_a_cut_that_lasts_is_told_once_with_its_peers_and_time() -> None:
+def test_a_lasting_partition_is_reported_once_with_its_peers_and_time() -> None:
     scenario = Scenario().wait(1).cut("d", "e").wait(5)
     assert scenario.kinds == [("partitioned", ("d", "e"))]
     event = scenario.told[0]
@@ -97,7 +97,7 @@ def test_a_blip_of_the_link_is_not_a_heal() -> None:
     assert scenario.kinds == [("partitioned", ("b",))]
 
 
-def test_who_is_no_member_any_more_is_not_away() -> None:
+def test_a_removed_member_does_not_count_as_unreachable() -> None:
     scenario = Scenario().cut("e").wait(1)
     scenario.voters = ("a", "b", "c", "d")
     del scenario.to["e"], scenario.back["e"]

@@ -37,7 +37,7 @@ async def test_order_priority_delay_and_ids(cluster, _):
 
 
 @on_three_hosts
-async def test_who_is_late_is_fenced(cluster, _):
+async def test_a_late_worker_is_fenced(cluster, _):
     a, b, c = (host.queue("q", type=Page) for host in cluster.hosts.values())
     job = await a.put(Page("x"))
     slow = await anext(b.take(ttl=1))
@@ -55,7 +55,7 @@ async def test_who_is_late_is_fenced(cluster, _):
 
 
 @on_three_hosts
-async def test_what_always_fails_is_set_aside_and_stops_nothing(cluster, beside):
+async def test_a_job_that_always_fails_is_dead_lettered_and_blocks_no_other(cluster, beside):
     queue, mended = cluster.hosts["a"].queue("q", retry=2, jobs_max=4, ttl=5), []
 
     async def work(value):
@@ -151,7 +151,7 @@ async def test_a_pipeline_goes_on_where_it_was(cluster, beside):
 
 
 @on_three_hosts
-async def test_mistakes_are_told(cluster, _):
+async def test_misuse_of_queues_raises_a_descriptive_error(cluster, _):
     host = cluster.hosts["a"]
     queue = host.queue("q")
     job = await queue.put(1)
@@ -176,7 +176,7 @@ async def test_mistakes_are_told(cluster, _):
 
 
 @on_three_hosts
-async def test_a_delay_lasts_as_said_though_a_clock_is_an_hour_ahead(cluster, _):
+async def test_a_delay_keeps_its_duration_though_a_clock_is_an_hour_ahead(cluster, _):
     host = cluster.hosts["a"]
     set_clocks(cluster, 3600)
     queue, now = host.queue("q"), asyncio.get_running_loop().time
@@ -192,7 +192,7 @@ async def test_a_delay_lasts_as_said_though_a_clock_is_an_hour_ahead(cluster, _)
 
 
 @on_three_hosts
-async def test_what_is_done_is_kept_though_all_clocks_jump(cluster, _):
+async def test_a_finished_job_is_retained_though_all_clocks_jump(cluster, _):
     queue = cluster.hosts["a"].queue("q", ttl=10)
     await queue.put("once", request_id="one")
     await (await anext(queue.take())).done("first")

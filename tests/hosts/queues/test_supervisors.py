@@ -26,7 +26,7 @@ async def started_by(act, seconds=1):
     ("strategy", "again"),
     [("one_for_one", "cache"), ("rest_for_one", "cache web"), ("one_for_all", "db cache web")],
 )
-async def test_the_strategy_says_who_starts_anew_also_on_the_next_host(strategy, again):
+async def test_the_strategy_chooses_the_children_to_restart_also_on_the_next_host(strategy, again):
     async with one_on_b(Part) as (cluster, _):
         children = {"db": Part, "cache": Part, "web": Child(Part, args={"port": 80})}
         plan = Supervisor(children, strategy=strategy)

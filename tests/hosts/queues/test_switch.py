@@ -24,8 +24,8 @@ def upgrade(monkeypatch):
 def test_the_old_transactions_behave_the_same(upgrade, at):
     (
         test_queues.test_order_priority_delay_and_ids,
-        test_queues.test_who_is_late_is_fenced,
-        test_queues.test_what_always_fails_is_set_aside_and_stops_nothing,
+        test_queues.test_a_late_worker_is_fenced,
+        test_queues.test_a_job_that_always_fails_is_dead_lettered_and_blocks_no_other,
         test_queues.test_a_worker_keeps_gives_back_and_loses_its_job,
         test_queues.test_a_pipeline_goes_on_where_it_was,
         test_attempts.test_a_worker_that_cannot_read_a_job_leaves_it_to_another,

@@ -89,7 +89,7 @@ async def test_a_handler_that_always_fails_does_not_stop_what_is_behind_it(clust
 
 
 @scenario(Screen)
-async def test_what_waits_for_a_slow_agent_has_a_limit(cluster, a, b, c):
+async def test_the_backlog_of_a_slow_agent_is_limited(cluster, a, b, c):
     screen = await b.agents.start(Screen, "s")
     with patch.multiple(routing, BEHIND_MESSAGES_MAX=2, CHECK_EVERY=1):
         for some in (["slow", 1, 2, 3], [4], [5]):
@@ -110,7 +110,7 @@ async def test_handlers_are_those_of_the_newest_class(cluster, a, b, c):
 
 
 @scenario(Cart)
-async def test_what_a_turn_publishes_leaves_with_its_commit(cluster, a, b, c):
+async def test_the_messages_of_a_turn_are_published_with_its_commit(cluster, a, b, c):
     HANDLES["sold"] = c.topic("sold")
     watch = a.topic("sold").watch()
     cart = await a.agents.start(Cart, "cart:1", hints={"host": b.id})
@@ -124,7 +124,7 @@ async def test_what_a_turn_publishes_leaves_with_its_commit(cluster, a, b, c):
 
 
 @scenario(Noting)
-async def test_the_cluster_tells_of_its_life_once_somebody_listens(cluster, a, b, c):
+async def test_cluster_events_are_published_once_they_have_a_subscriber(cluster, a, b, c):
     await b.agents.start(Noting, "unheard", hints={"host": b.id})
     b.runtime.topics.emit("goals.missed", {})
     await pause(0.5)

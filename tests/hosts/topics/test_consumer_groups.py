@@ -32,7 +32,7 @@ async def test_each_message_goes_to_one_member_of_each_group(cluster, a, b, c):
 
 
 @scenario(session_lease_s=2)
-async def test_what_was_not_done_comes_again(cluster, a, b, c):
+async def test_an_unfinished_message_is_redelivered(cluster, a, b, c):
     await publish(a.topic("t"), range(4))
     dies, leaves, ends = (host.topic("t").watch(group="g", after=0) for host in (a, b, c))
     assert (await anext(dies)).value == 0
@@ -64,7 +64,7 @@ async def test_a_message_that_always_fails_holds_nothing_up(cluster, a, b, c):
 
 
 @scenario()
-async def test_who_gives_up_waiting_costs_a_message_no_try(cluster, a, b, c):
+async def test_a_cancelled_wait_costs_a_message_no_attempt(cluster, a, b, c):
     watch = b.topic("t").watch(group="g")
     await publish(a.topic("t"), [1])
     for _ in range(12):
@@ -74,7 +74,7 @@ async def test_who_gives_up_waiting_costs_a_message_no_try(cluster, a, b, c):
 
 
 @scenario()
-async def test_a_group_is_told_of_its_own_messages_that_were_dropped(cluster, a, b, c):
+async def test_a_group_is_notified_of_its_own_dropped_messages(cluster, a, b, c):
     topic = b.topic("t", messages_max=2)
     slow, rare = topic.watch("n", group="g"), topic.watch("rare", group="g")
     await publish(topic, range(9))

@@ -38,7 +38,7 @@ MUTANTS = {
         test_packs.test_concurrent_messages_share_rows_and_keep_their_order
     ),
     (Retention, "_tell_groups", tells_nobody): (
-        test_consumer_groups.test_a_group_is_told_of_its_own_messages_that_were_dropped
+        test_consumer_groups.test_a_group_is_notified_of_its_own_dropped_messages
     ),
     (DurableMessages, "_on_failure", never_gives_up): (
         test_agents.test_a_handler_that_always_fails_does_not_stop_what_is_behind_it

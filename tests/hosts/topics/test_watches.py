@@ -107,7 +107,7 @@ async def test_the_oldest_go_by_count_size_and_age(cluster, a, b, c):
 
 
 @scenario()
-async def test_who_falls_behind_is_told_and_who_waits_does_not_fall(cluster, a, b, c):
+async def test_a_lagging_watch_is_notified_and_a_waiting_one_does_not_lag(cluster, a, b, c):
     topic = b.topic("t", messages_max=2)
     slow, rare = topic.watch(), asyncio.ensure_future(anext(topic.watch("rare")))
     await publish(topic, range(9))

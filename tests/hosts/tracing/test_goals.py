@@ -63,7 +63,7 @@ async def a_crowd():
         assert event.value.items() >= {"kind": "witness", "method": "take", "host": "b"}.items()
 
 
-def test_a_missed_goal_is_shown_and_told(caplog):
+def test_a_missed_goal_is_shown_and_reported(caplog):
     run_scenario(a_crowd())
     assert caplog.text.count("witness.take misses its goal on host b") == 1
 
@@ -78,7 +78,7 @@ def test_injected_the_wait_in_the_mailbox_is_not_counted(monkeypatch):
 @pytest.mark.parametrize(
     ("late_until", "in_time", "told"), [(1, 0, [0]), (130, 0, [0, 60, 120, 180]), (130, 9, [])]
 )
-def test_it_is_told_once_a_minute_and_met_again(late_until, in_time, told):
+def test_a_missed_goal_is_reported_once_a_minute_until_it_is_met(late_until, in_time, told):
     timing = Timing(quorate.within(ms=200, ratio=0.9))
     window, found = Window(timing, timing.goal), []
     for second in range(300):

@@ -88,7 +88,7 @@ def test_a_process_hands_on_variables_that_it_does_not_know():
     ],
     ids=range(5),
 )
-def test_what_cannot_travel_is_refused(variable, value, said):
+def test_an_unencodable_context_is_refused(variable, value, said):
     with an_order(), pytest.raises(quorate.QuorateError, match=said):
         variable.set(value)
         tracing.capture()

@@ -33,7 +33,7 @@ class Watch:
         self.at = 100.0
         self.turns = 0
 
-    def look(self, times: int = 1, **seen: Any) -> list[tuple[str, float]]:
+    def check(self, times: int = 1, **seen: Any) -> list[tuple[str, float]]:
         """The (remedy, throttle) of each action that this many checks produce."""
         orders: list[RemedyAction] = []
         for _ in range(times):
@@ -63,55 +63,55 @@ class Watch:
 
 def test_an_agent_that_uses_too_much_is_asked_to_clean_up_and_not_at_every_look() -> None:
     watch = Watch()
-    assert watch.look(5, used_bytes=8 * MB) == []
-    assert watch.look(20, used_bytes=9 * MB) == [("clean_up", 0.0)]
+    assert watch.check(5, used_bytes=8 * MB) == []
+    assert watch.check(20, used_bytes=9 * MB) == [("clean_up", 0.0)]
     assert watch.track.findings == ["high_memory"]
-    assert watch.look(used_bytes=int(8.5 * MB)) == [] and watch.track.findings == ["high_memory"]
-    assert watch.look(used_bytes=7 * MB) == [] and watch.track.findings == []
-    assert watch.look(used_bytes=9 * MB) == [("clean_up", 0.0)]
+    assert watch.check(used_bytes=int(8.5 * MB)) == [] and watch.track.findings == ["high_memory"]
+    assert watch.check(used_bytes=7 * MB) == [] and watch.track.findings == []
+    assert watch.check(used_bytes=9 * MB) == [("clean_up", 0.0)]
 
 
 def test_an_agent_that_goes_up_and_down_around_the_line_is_cleaned_once() -> None:
     watch = Watch()
-    orders = [watch.look(used_bytes=(9 if n % 2 else 8.5) * MB) for n in range(20)]
+    orders = [watch.check(used_bytes=(9 if n % 2 else 8.5) * MB) for n in range(20)]
     assert sum(map(len, orders)) == 1
 
 
-def test_one_that_stays_above_what_it_may_is_started_anew_in_the_end() -> None:
+def test_an_agent_that_stays_above_its_memory_limit_is_restarted() -> None:
     watch = Watch()
     seconds = int(CLEAN_AGAIN_S)
-    orders = watch.look(4 * seconds, used_bytes=12 * MB)
+    orders = watch.check(4 * seconds, used_bytes=12 * MB)
     assert [remedy for remedy, _ in orders] == ["clean_up"] * 3 + ["restart"]
-    assert watch.look(4 * seconds, used_bytes=int(9.5 * MB), allowed_bytes=10 * MB)
-    assert "restart" not in [r for r, _ in watch.look(10 * seconds, used_bytes=int(9.5 * MB))]
+    assert watch.check(4 * seconds, used_bytes=int(9.5 * MB), allowed_bytes=10 * MB)
+    assert "restart" not in [r for r, _ in watch.check(10 * seconds, used_bytes=int(9.5 * MB))]
 
 
 # --- the loop's time ------------------------------------------------------------------------------
 
 
-def test_one_that_holds_others_up_is_throttled_more_and_more_and_let_go_again() -> None:
+def test_an_agent_that_delays_others_is_throttled_progressively_and_released() -> None:
     watch = Watch()
     hog = {"busy_ratio": 0.9, "lag_s": 0.2}
-    assert watch.look(2, **hog) == []
-    assert watch.look(1, **hog) == [("throttle", 0.02)]
-    assert watch.look(6, **hog) == [("throttle", 0.04), ("throttle", 0.08)]
-    assert watch.look(100, **hog)[-1] == ("throttle", THROTTLE_LONGEST_S)
+    assert watch.check(2, **hog) == []
+    assert watch.check(1, **hog) == [("throttle", 0.02)]
+    assert watch.check(6, **hog) == [("throttle", 0.04), ("throttle", 0.08)]
+    assert watch.check(100, **hog)[-1] == ("throttle", THROTTLE_LONGEST_S)
     assert watch.track.findings == ["high_cpu"]
-    assert watch.look(20, busy_ratio=0.4) == []  # neither high nor fine: it stays
-    assert watch.look(3, busy_ratio=0.1) == [("throttle", THROTTLE_LONGEST_S / 2)]
-    assert watch.look(100, busy_ratio=0.1)[-1] == ("throttle", 0.0)
+    assert watch.check(20, busy_ratio=0.4) == []  # neither high nor fine: it stays
+    assert watch.check(3, busy_ratio=0.1) == [("throttle", THROTTLE_LONGEST_S / 2)]
+    assert watch.check(100, busy_ratio=0.1)[-1] == ("throttle", 0.0)
     assert watch.track.findings == []
 
 
-def test_one_that_uses_an_idle_host_harms_nobody() -> None:
-    assert Watch().look(100, busy_ratio=1.0, lag_s=0.01) == []
+def test_a_busy_agent_on_an_idle_host_is_not_throttled() -> None:
+    assert Watch().check(100, busy_ratio=1.0, lag_s=0.01) == []
 
 
 def test_a_short_burst_is_no_finding() -> None:
     watch = Watch()
     for _ in range(20):
-        assert watch.look(2, busy_ratio=0.9, lag_s=0.2) == []
-        assert watch.look(1) == []
+        assert watch.check(2, busy_ratio=0.9, lag_s=0.2) == []
+        assert watch.check(1) == []
 
 
 # --- answering ------------------------------------------------------------------------------------
@@ -119,43 +119,43 @@ def test_a_short_burst_is_no_finding() -> None:
 
 def test_a_turn_that_does_not_end_though_interrupted() -> None:
     watch = Watch()
-    assert watch.look(1, running_s=34.0) == []
-    assert watch.look(1, running_s=36.0) == []
-    assert watch.look(1, running_s=37.0) == [("restart", 0.0)]
-    assert Watch().look(100, running_s=1e6, turn_limit_s=None) == []
+    assert watch.check(1, running_s=34.0) == []
+    assert watch.check(1, running_s=36.0) == []
+    assert watch.check(1, running_s=37.0) == [("restart", 0.0)]
+    assert Watch().check(100, running_s=1e6, turn_limit_s=None) == []
 
 
 def test_a_mailbox_that_does_not_move() -> None:
     watch = Watch()
     stuck: dict[str, Any] = {"queued": 3, "turns": 7}
-    assert watch.look(STUCK_CHECKS, **stuck) == []
-    assert watch.look(1, **stuck) == [("restart", 0.0)]
-    assert Watch().look(100, **{**stuck, "may_run": False}) == []
-    assert Watch().look(100, **{**stuck, "running_s": 5.0}) == []
-    assert Watch().look(100, queued=3) == []  # it moves
-    assert Watch().look(100, turns=7) == []  # nothing waits
+    assert watch.check(STUCK_CHECKS, **stuck) == []
+    assert watch.check(1, **stuck) == [("restart", 0.0)]
+    assert Watch().check(100, **{**stuck, "may_run": False}) == []
+    assert Watch().check(100, **{**stuck, "running_s": 5.0}) == []
+    assert Watch().check(100, queued=3) == []  # it moves
+    assert Watch().check(100, turns=7) == []  # nothing waits
 
 
-def test_one_whose_turns_hold_the_loop_so_long_that_looks_come_late_is_throttled_too() -> None:
+def test_an_agent_whose_turns_delay_the_health_checks_is_throttled_too() -> None:
     watch = Watch()
     hog = {"busy_ratio": 0.9, "lag_s": 1.1, "late": True}
-    assert watch.look(3, **hog) == [("throttle", 0.02)]
-    assert watch.look(100, **hog)[-1] == ("throttle", THROTTLE_LONGEST_S)
+    assert watch.check(3, **hog) == [("throttle", 0.02)]
+    assert watch.check(100, **hog)[-1] == ("throttle", THROTTLE_LONGEST_S)
     other = Watch()
-    assert other.look(2, **hog) + other.look(1, late=True) + other.look(2, **hog) == []
+    assert other.check(2, **hog) + other.check(1, late=True) + other.check(2, **hog) == []
 
 
 def test_a_host_that_is_starved_itself_blames_nobody_for_what_did_not_happen() -> None:
     watch = Watch()
-    assert watch.look(50, late=True, running_s=1e6) == []
-    assert watch.look(50, late=True, queued=3, turns=7) == []
-    assert watch.look(50, late=True, busy_ratio=0.4, lag_s=5.0) == []
-    assert watch.look(1, running_s=1e6) == []  # and one check afterwards is not enough
+    assert watch.check(50, late=True, running_s=1e6) == []
+    assert watch.check(50, late=True, queued=3, turns=7) == []
+    assert watch.check(50, late=True, busy_ratio=0.4, lag_s=5.0) == []
+    assert watch.check(1, running_s=1e6) == []  # and one check afterwards is not enough
 
 
 def test_corrupted_state_is_restored_before_anything_else() -> None:
     watch = Watch()
-    orders = watch.look(corrupt="2 and 2 is 5", used_bytes=20 * MB, running_s=1e6)
+    orders = watch.check(corrupt="2 and 2 is 5", used_bytes=20 * MB, running_s=1e6)
     assert orders == [("restore", 0.0)]
 
 

@@ -20,7 +20,7 @@ from quorate.core.errors import (
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
-from tests.hosts.agents.reminders.fake_cluster import MiniEngine, World, told
+from tests.hosts.agents.reminders.fake_cluster import FakeCluster, MiniEngine, run_on_fakes
 
 log: list[tuple[Any, ...]] = []
 world_errors: list[QuorateError] = []
@@ -75,13 +75,13 @@ def beat(engine: MiniEngine) -> None:
     on_beat()
 
 
-def scenario_with_beat(scenario: Callable[[World], Awaitable[None]]) -> None:
-    async def with_beat(world: World) -> None:
+def scenario_with_beat(scenario: Callable[[FakeCluster], Awaitable[None]]) -> None:
+    async def with_beat(world: FakeCluster) -> None:
         for engine in world.engines.values():
             beat(engine)
         await scenario(world)
 
-    told(with_beat)
+    run_on_fakes(with_beat)
 
 
 pytestmark = pytest.mark.runner(run=scenario_with_beat)
@@ -105,7 +105,7 @@ async def hang(agent: Any) -> None:
 # --- agents that fail to activate -----------------------------------------------------------------
 
 
-async def test_one_that_breaks_is_brought_up_again_later_and_later(world: World, /) -> None:
+async def test_a_broken_agent_is_restarted_with_backoff(world: FakeCluster, /) -> None:
     await world.start(Fragile)
     Fragile.breaks = 3
     world.a.bring_up("x")
@@ -115,8 +115,8 @@ async def test_one_that_breaks_is_brought_up_again_later_and_later(world: World,
     assert "x" in world.a.here and world.a.problems == []
 
 
-def test_one_that_breaks_too_often_is_given_up_until_it_is_tried_again() -> None:
-    async def scenario(world: World) -> None:
+def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried() -> None:
+    async def scenario(world: FakeCluster) -> None:
         await world.start(Fragile)
         Fragile.breaks = 100
         world.a.bring_up("x")
@@ -146,7 +146,7 @@ def test_one_that_breaks_too_often_is_given_up_until_it_is_tried_again() -> None
     ],
 )
 async def test_the_error_decides_whether_it_counts(
-    world: World, /, error: Exception, starts: int, status: str
+    world: FakeCluster, /, error: Exception, starts: int, status: str
 ) -> None:
     await world.start(Fragile)
     world_errors.extend([error] * 12)
@@ -156,7 +156,7 @@ async def test_the_error_decides_whether_it_counts(
     assert record is not None and (len(ups()), record.status) == (starts, status)
 
 
-async def test_messages_wait_while_it_is_started_anew(world: World, /) -> None:
+async def test_messages_wait_while_their_agent_restarts(world: FakeCluster, /) -> None:
     await world.start(Fragile)
     Fragile.breaks = 2
     world.a.bring_up("x")
@@ -170,8 +170,8 @@ async def test_messages_wait_while_it_is_started_anew(world: World, /) -> None:
 # --- agents that hang -----------------------------------------------------------------------------
 
 
-def test_one_that_hangs_is_started_anew_and_its_former_self_writes_nothing() -> None:
-    async def scenario(world: World) -> None:
+def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing() -> None:
+    async def scenario(world: FakeCluster) -> None:
         record = await world.start(Fragile)
         former = world.a.bring_up("x")
         former.post(hang, label="hang")
@@ -188,7 +188,7 @@ def test_one_that_hangs_is_started_anew_and_its_former_self_writes_nothing() -> 
     scenario_with_beat(scenario)
 
 
-async def test_a_mailbox_that_does_not_move_is_found(world: World, /) -> None:
+async def test_a_mailbox_that_does_not_move_is_found(world: FakeCluster, /) -> None:
     await world.start(Fragile)
     former = world.a.bring_up("x")
     await world.settle()
@@ -200,8 +200,8 @@ async def test_a_mailbox_that_does_not_move_is_found(world: World, /) -> None:
     assert "messages are waiting, but no turn starts" in world.a.problems[0]
 
 
-@pytest.mark.runner(run=told)
-async def test_a_paused_host_blames_nobody(world: World, /) -> None:
+@pytest.mark.runner(run=run_on_fakes)
+async def test_a_paused_host_blames_nobody(world: FakeCluster, /) -> None:
     await world.start(Fragile)
     former = world.a.bring_up("x")
     former.post(hang, label="hang")
@@ -217,7 +217,9 @@ async def test_a_paused_host_blames_nobody(world: World, /) -> None:
 # --- agents that grow -----------------------------------------------------------------------------
 
 
-async def test_one_that_uses_too_much_is_asked_to_clean_up(world: World, /) -> None:
+async def test_an_agent_that_uses_too_much_memory_is_asked_to_clean_up(
+    world: FakeCluster, /
+) -> None:
     await world.start(Fragile)
     world.a.bring_up("x")
     await world.pass_time(5)
@@ -231,7 +233,7 @@ async def test_one_that_uses_too_much_is_asked_to_clean_up(world: World, /) -> N
     assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == []
 
 
-async def test_what_an_object_keeps_in_memory_counts(world: World, /) -> None:
+async def test_the_memory_that_an_object_references_is_counted(world: FakeCluster, /) -> None:
     await world.start(Fragile)
     agent: Any = world.a.bring_up("x").agent
     await world.settle()
@@ -259,10 +261,10 @@ class NoLimit(Restarts):
 def test_a_restart_without_another_epoch_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", SameEpoch)
     with pytest.raises(AssertionError):
-        test_one_that_hangs_is_started_anew_and_its_former_self_writes_nothing()
+        test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing()
 
 
 def test_endless_restarts_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", NoLimit)
     with pytest.raises(AssertionError):
-        test_one_that_breaks_too_often_is_given_up_until_it_is_tried_again()
+        test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried()

@@ -11,7 +11,7 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.agents.ownership.ownership import Ownership
 from tests.core.group.mini import MiniGroup
 from tests.core.group.virtual import run_virtual
-from tests.hosts.agents.reminders.fake_cluster import MiniEngine, World
+from tests.hosts.agents.reminders.fake_cluster import FakeCluster, MiniEngine
 
 SCENARIO_S = 3600.0
 """In virtual time."""
@@ -37,7 +37,7 @@ def session() -> Session:
     return Session(NoKeys())
 
 
-class OwnershipWorld(World):
+class OwnershipCluster(FakeCluster):
     """Hosts a, b and c with ownership."""
 
     def __init__(self, mini: MiniGroup, ownership: type[Ownership] = Ownership) -> None:
@@ -83,14 +83,14 @@ def _equip(engine: MiniEngine, ownership: type[Ownership]) -> None:
     engine.host.hear_of = hear_of  # type: ignore[method-assign]
 
 
-def told(
-    scenario: Callable[[OwnershipWorld], Awaitable[None]], ownership: type[Ownership] = Ownership
+def run_on_fakes(
+    scenario: Callable[[OwnershipCluster], Awaitable[None]], ownership: type[Ownership] = Ownership
 ) -> None:
     """Run a scenario in virtual time, and check that nothing is left running."""
 
     async def tell() -> None:
         async with MiniGroup("abc") as mini:
-            world = OwnershipWorld(mini, ownership)
+            world = OwnershipCluster(mini, ownership)
             await world.join()
             try:
                 async with asyncio.timeout(SCENARIO_S):

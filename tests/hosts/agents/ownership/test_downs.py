@@ -9,9 +9,9 @@ import pytest
 from quorate.core.errors import AgentNotFound, Fenced, Stopped, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.ownership.monitors import MISSED, NOT_FOUND, Exit
-from tests.hosts.agents.ownership.fake_cluster import OwnershipWorld, begin, told
+from tests.hosts.agents.ownership.fake_cluster import OwnershipCluster, begin, run_on_fakes
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 heard: list[tuple[str, str, str]] = []
 """(host, who, why) of every run of a handler, committed or not."""
@@ -42,7 +42,7 @@ def fresh() -> None:
     failing.clear()
 
 
-async def family(world: OwnershipWorld, children: int = 1) -> None:
+async def family(world: OwnershipCluster, children: int = 1) -> None:
     """A watcher w at a that monitors x0, x1, ... at b."""
     await world.start(Watcher, "w")
     for n in range(children):
@@ -50,11 +50,11 @@ async def family(world: OwnershipWorld, children: int = 1) -> None:
         await monitor(world, f"x{n}")
 
 
-async def monitor(world: OwnershipWorld, name: str, on: bool = True) -> None:
+async def monitor(world: OwnershipCluster, name: str, on: bool = True) -> None:
     await world.ownership().monitor(world.a.bring_up("w"), name, on=on)
 
 
-def rows(world: OwnershipWorld, at: str = "a") -> int:
+def rows(world: OwnershipCluster, at: str = "a") -> int:
     return len(world.engines[at].group.machine.downs_for("w"))
 
 
@@ -62,7 +62,7 @@ def rows(world: OwnershipWorld, at: str = "a") -> int:
 
 
 def test_a_death_is_heard_once_with_its_reason_and_acknowledged() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         await family(world)
         await world.b.bindings.stop("x0", reason="worn out")
         await world.pass_time(5)
@@ -70,17 +70,19 @@ def test_a_death_is_heard_once_with_its_reason_and_acknowledged() -> None:
         assert world.value("w", "x0") == 1 and rows(world) == 0
         assert len(world.ownership().downs.schedule) == 0
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
-async def test_who_is_dead_already_is_heard_of_at_once(world: OwnershipWorld, /) -> None:
+async def test_monitoring_a_dead_agent_reports_its_death_at_once(
+    world: OwnershipCluster, /
+) -> None:
     await world.start(Watcher, "w")
     await monitor(world, "nobody")
     await world.settle()
     assert heard == [("a", "nobody", "not_found")]
 
 
-async def test_who_is_not_monitored_any_more_is_not_heard_of(world: OwnershipWorld, /) -> None:
+async def test_a_demonitored_agent_causes_no_down_notice(world: OwnershipCluster, /) -> None:
     await family(world)
     await monitor(world, "x0", on=False)
     await world.b.bindings.stop("x0")
@@ -88,7 +90,7 @@ async def test_who_is_not_monitored_any_more_is_not_heard_of(world: OwnershipWor
     assert heard == [] and rows(world) == 0
 
 
-async def test_news_wake_a_watcher_that_is_not_in_memory(world: OwnershipWorld, /) -> None:
+async def test_a_down_notice_activates_a_passive_watcher(world: OwnershipCluster, /) -> None:
     await family(world)
     world.a.let_go("w")
     await world.b.bindings.stop("x0")
@@ -96,8 +98,8 @@ async def test_news_wake_a_watcher_that_is_not_in_memory(world: OwnershipWorld, 
     assert world.value("w", "x0") == 1
 
 
-def test_news_that_nobody_took_follow_the_watcher_to_its_next_host() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+def test_an_undelivered_down_notice_follows_the_watcher_to_its_next_host() -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         await family(world)
         world.mini.cut("a")
         world.mini.lead("b")
@@ -111,11 +113,11 @@ def test_news_that_nobody_took_follow_the_watcher_to_its_next_host() -> None:
         await world.pass_time(5)
         assert len(heard) == 1
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
 async def test_two_hosts_that_both_run_the_handler_leave_one_trace(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     await family(world)
     world.mini.lead("b")
@@ -137,7 +139,7 @@ async def test_two_hosts_that_both_run_the_handler_leave_one_trace(
 
 
 def test_a_handler_that_raises_hears_it_again() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         await family(world)
         failing.append("not now")
         await world.b.bindings.stop("x0")
@@ -148,11 +150,11 @@ def test_a_handler_that_raises_hears_it_again() -> None:
         await world.pass_time(5)
         assert len(heard) == 4 and world.value("w", "x0") == 1 and rows(world) == 0
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
-async def test_one_that_always_fails_becomes_a_dead_letter_and_holds_up_no_other(
-    world: OwnershipWorld, /
+async def test_a_failing_down_notice_becomes_a_dead_letter_and_blocks_no_other(
+    world: OwnershipCluster, /
 ) -> None:
     class Picky(Agent):
         kind = "picky"
@@ -175,7 +177,9 @@ async def test_one_that_always_fails_becomes_a_dead_letter_and_holds_up_no_other
     assert not world.a.group.machine.downs_for("w")
 
 
-async def test_who_has_no_handler_takes_the_news_without_a_word(world: OwnershipWorld, /) -> None:
+async def test_a_watcher_without_a_handler_acknowledges_notices_silently(
+    world: OwnershipCluster, /
+) -> None:
     await world.start(Deaf, "w")
     await world.start(Watcher, "x0", "b")
     await monitor(world, "x0")
@@ -184,7 +188,7 @@ async def test_who_has_no_handler_takes_the_news_without_a_word(world: Ownership
     assert rows(world) == 0
 
 
-async def test_many_deaths_at_once(world: OwnershipWorld, /) -> None:
+async def test_many_deaths_at_once(world: OwnershipCluster, /) -> None:
     await family(world, 60)
     owners = ("agent:x0",)
     for n in range(1, 60):
@@ -195,7 +199,7 @@ async def test_many_deaths_at_once(world: OwnershipWorld, /) -> None:
     assert rows(world) == 0 and len(heard) == 60
 
 
-async def test_a_snapshot_in_place_of_entries_loses_no_news(world: OwnershipWorld, /) -> None:
+async def test_installing_a_snapshot_loses_no_down_notice(world: OwnershipCluster, /) -> None:
     await family(world)
     downs = world.ownership().downs
     downs.schedule.add = lambda *_: None  # type: ignore[method-assign]
@@ -211,7 +215,7 @@ async def test_a_snapshot_in_place_of_entries_loses_no_news(world: OwnershipWorl
 # --- links ----------------------------------------------------------------------------------------
 
 
-async def test_linked_agents_die_together_in_both_directions(world: OwnershipWorld, /) -> None:
+async def test_linked_agents_die_together_in_both_directions(world: OwnershipCluster, /) -> None:
     for dies in ("l", "r"):
         await world.start(Deaf, "l")
         await world.start(Deaf, "r", "b")
@@ -222,7 +226,7 @@ async def test_linked_agents_die_together_in_both_directions(world: OwnershipWor
 
 
 async def test_an_undone_link_ties_nobody_and_nobody_links_to_the_dead(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     await world.start(Deaf, "l")
     await world.start(Deaf, "r", "b")
@@ -245,7 +249,7 @@ async def test_an_undone_link_ties_nobody_and_nobody_links_to_the_dead(
 # --- programs -------------------------------------------------------------------------------------
 
 
-async def test_a_program_sees_exactly_one_exit(world: OwnershipWorld, /) -> None:
+async def test_a_program_sees_exactly_one_exit(world: OwnershipCluster, /) -> None:
     record = await world.start(Deaf, "x", "b")
     for at in "abc":
         monitor = world.ownership(at).watch_exit("x")
@@ -269,12 +273,12 @@ async def _all(monitor: Any) -> list[Exit]:
     return [exit_ async for exit_ in monitor]
 
 
-async def test_nobody_of_that_name(world: OwnershipWorld, /) -> None:
+async def test_a_monitor_of_an_unknown_name_reports_not_found(world: OwnershipCluster, /) -> None:
     assert await world.ownership().watch_exit("nobody").wait() == Exit("nobody", 0, NOT_FOUND)
 
 
-def test_one_that_this_host_has_not_heard_of_yet_is_asked_for() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+def test_a_monitor_asks_the_group_about_a_locally_unknown_agent() -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         world.mini.hosts["c"].cut = True
         await world.start(Deaf, "x", "b")
         world.mini.hosts["c"].cut = False  # it has applied nothing of that
@@ -286,11 +290,11 @@ def test_one_that_this_host_has_not_heard_of_yet_is_asked_for() -> None:
         await world.a.bindings.stop("x", reason="worn out")
         assert (await waiting).reason == "worn out"
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
-def test_the_next_life_of_the_name_is_another_one() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+def test_a_monitor_distinguishes_incarnations_of_a_name() -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         first = await world.start(Deaf, "x")
         monitor = world.ownership("b").watch_exit("x")
         second = await world.start(Deaf, "x", "b", policy="replace")
@@ -298,10 +302,10 @@ def test_the_next_life_of_the_name_is_another_one() -> None:
         again = world.ownership("b").watch_exit("x")
         assert again.life == second.life and not again.done
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
-async def test_entries_that_were_skipped_and_a_host_that_stops(world: OwnershipWorld, /) -> None:
+async def test_entries_that_were_skipped_and_a_host_that_stops(world: OwnershipCluster, /) -> None:
     await world.start(Deaf, "x")
     await world.start(Deaf, "y")
     monitors = world.ownership("b").monitors
@@ -319,7 +323,7 @@ async def test_entries_that_were_skipped_and_a_host_that_stops(world: OwnershipW
         await monitors.watch("y")
 
 
-async def test_monitors_that_nobody_holds_are_forgotten(world: OwnershipWorld, /) -> None:
+async def test_monitors_that_nobody_holds_are_forgotten(world: OwnershipCluster, /) -> None:
     await world.start(Deaf, "x")
     for _ in range(100):
         world.ownership().watch_exit("x")

@@ -114,7 +114,7 @@ MUTANTS: dict[str, tuple[Any, type[Ownership], Callable[[], None]]] = {
             test_downs,
             "downs",
             OnlyWhatIsNew,
-            test_downs.test_news_that_nobody_took_follow_the_watcher_to_its_next_host,
+            test_downs.test_an_undelivered_down_notice_follows_the_watcher_to_its_next_host,
         ),
         (
             "owner death during start ignored",
@@ -135,14 +135,14 @@ MUTANTS: dict[str, tuple[Any, type[Ownership], Callable[[], None]]] = {
             test_downs,
             "monitors",
             AnswersFromMemory,
-            test_downs.test_one_that_this_host_has_not_heard_of_yet_is_asked_for,
+            test_downs.test_a_monitor_asks_the_group_about_a_locally_unknown_agent,
         ),
         (
             "a monitor that takes the next life for the same",
             test_downs,
             "monitors",
             HearsOfNoReplacement,
-            test_downs.test_the_next_life_of_the_name_is_another_one,
+            test_downs.test_a_monitor_distinguishes_incarnations_of_a_name,
         ),
     )
 }
@@ -153,6 +153,8 @@ def test_the_fault_is_found(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module, ownership, scenario = MUTANTS[what]
     test_downs.heard.clear()
     test_downs.failing.clear()
-    monkeypatch.setattr(module, "told", lambda tell: fake_cluster.told(tell, ownership))
+    monkeypatch.setattr(
+        module, "run_on_fakes", lambda tell: fake_cluster.run_on_fakes(tell, ownership)
+    )
     with pytest.raises(AssertionError):
         scenario()

@@ -12,9 +12,9 @@ from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.ownership import reasons
 from quorate.hosts.agents.ownership.owner_leases import OWNER_LEASE_S
-from tests.hosts.agents.ownership.fake_cluster import OwnershipWorld, begin, session, told
+from tests.hosts.agents.ownership.fake_cluster import OwnershipCluster, begin, run_on_fakes, session
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 BOUND_S = OWNER_LEASE_S + 1.0
 """A lease expires by the leader's clock, counted from the last keepalive. The expiry is then
@@ -31,7 +31,7 @@ def proxy(name: str) -> AgentProxy:
     return AgentProxy(none, name, None)
 
 
-async def test_every_kind_of_owner_by_its_name_in_the_group(world: OwnershipWorld, /) -> None:
+async def test_every_kind_of_owner_by_its_name_in_the_group(world: OwnershipCluster, /) -> None:
     ownership, until = world.ownership(), world.a.now() + 5
     await world.start(Plain, "mum")
     agent = world.a.bring_up("mum").agent
@@ -48,7 +48,7 @@ async def test_every_kind_of_owner_by_its_name_in_the_group(world: OwnershipWorl
 
 
 def test_a_session_owns_from_its_first_agent_until_it_is_closed() -> None:
-    async def scenario(world: OwnershipWorld) -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         async with session() as tab:
             one = await world.owned(Plain, "cart", tab)
             two = await world.owned(Plain, "chat", tab)
@@ -61,11 +61,11 @@ def test_a_session_owns_from_its_first_agent_until_it_is_closed() -> None:
             await world.owned(Plain, "cart", tab)
         assert world.ownership().statistics()["owners"]["owners"] == 0
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
 async def test_closing_one_of_two_sessions_does_not_end_what_both_own(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     one, two = session(), session()
     await world.owned(Plain, "chat", one)
@@ -79,7 +79,7 @@ async def test_closing_one_of_two_sessions_does_not_end_what_both_own(
 
 
 async def test_the_death_of_a_sessions_process_ends_what_it_owns_within_the_bound(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     await world.owned(Plain, "cart", session(), "c")
     monitor = world.ownership("b").watch_exit("cart")
@@ -91,7 +91,7 @@ async def test_the_death_of_a_sessions_process_ends_what_it_owns_within_the_boun
 
 
 async def test_the_end_of_a_task_ends_what_it_owns_at_once_and_says_how_it_ended(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     go = asyncio.Event()
 
@@ -111,7 +111,7 @@ async def test_the_end_of_a_task_ends_what_it_owns_at_once_and_says_how_it_ended
 
 
 async def test_hosts_that_run_the_agent_know_what_stands_behind_a_lease(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     go = asyncio.Event()
     task = begin(go.wait(), "printer")
@@ -122,7 +122,7 @@ async def test_hosts_that_run_the_agent_know_what_stands_behind_a_lease(
     assert await monitor == "owner task 'printer' of host 'a' ended"
 
 
-async def test_a_task_that_has_ended_owns_nothing(world: OwnershipWorld, /) -> None:
+async def test_a_task_that_has_ended_owns_nothing(world: OwnershipCluster, /) -> None:
     task = begin(asyncio.sleep(0))
     await asyncio.wait([task])
     with pytest.raises(OwnerDead, match="task 'job' has ended"):
@@ -133,7 +133,7 @@ async def test_a_task_that_has_ended_owns_nothing(world: OwnershipWorld, /) -> N
 def test_an_owner_that_dies_while_the_agent_is_being_started() -> None:
     """At each moment: the start is refused, or what was started dies. Never an orphan."""
 
-    async def scenario(world: OwnershipWorld) -> None:
+    async def scenario(world: OwnershipCluster) -> None:
         refused = started = 0
         for step in range(40):
             go = asyncio.Event()
@@ -150,11 +150,11 @@ def test_an_owner_that_dies_while_the_agent_is_being_started() -> None:
         assert world.a.group.machine.agents_count() == 0
         assert world.ownership().statistics()["owners"]["owners"] == 0
 
-    told(scenario)
+    run_on_fakes(scenario)
 
 
 async def test_a_task_of_a_host_that_hears_nothing_still_ends_its_agents(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     """No host can release the lease, so it expires."""
 
@@ -169,7 +169,7 @@ async def test_a_task_of_a_host_that_hears_nothing_still_ends_its_agents(
 
 
 async def test_a_host_that_leaves_in_good_order_takes_what_its_sessions_own_with_it(
-    world: OwnershipWorld, /
+    world: OwnershipCluster, /
 ) -> None:
     await world.owned(Plain, "cart", session(), "c")
     await world.ownership("c").leave(1.0)
@@ -179,7 +179,7 @@ async def test_a_host_that_leaves_in_good_order_takes_what_its_sessions_own_with
         await world.owned(Plain, "cart", session(), "c")
 
 
-async def test_a_sessions_lease_that_was_lost_is_granted_anew(world: OwnershipWorld, /) -> None:
+async def test_a_lost_session_lease_is_granted_again(world: OwnershipCluster, /) -> None:
     tab = session()
     before = await world.owned(Plain, "cart", tab, "c")
     world.mini.cut("c")
@@ -193,7 +193,7 @@ async def test_a_sessions_lease_that_was_lost_is_granted_anew(world: OwnershipWo
     assert not world.lives("cart")
 
 
-async def test_orphans_go_by_their_policy(world: OwnershipWorld, /) -> None:
+async def test_orphans_go_by_their_policy(world: OwnershipCluster, /) -> None:
     await world.start(Plain, "grandma")
     tab = session()
     mum = await world.ownership().owners_of([tab, "grandma"], world.a.now() + 5)
@@ -215,7 +215,7 @@ async def test_orphans_go_by_their_policy(world: OwnershipWorld, /) -> None:
     assert world.lives("stays") and not world.lives("adopted")
 
 
-async def test_bad_input(world: OwnershipWorld, /) -> None:
+async def test_bad_input(world: OwnershipCluster, /) -> None:
     until = world.a.now() + 5
     for bad in (0, True, 7.5, object(), "", "~a/1", proxy("~a/1"), b"x", ["mum", 7.5]):
         with pytest.raises(UsageError):

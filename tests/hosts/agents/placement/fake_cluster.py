@@ -31,7 +31,7 @@ IDLE = LoadSample(0.0, 0.0, 0.2, 8000.0, 100.0, 4)
 class Site:
     """One host, with its list of agent hosts and its placement components."""
 
-    def __init__(self, world: World, host: MiniHost) -> None:
+    def __init__(self, world: PlacementCluster, host: MiniHost) -> None:
         self.host = host
         self.id = host.name
         self.group = host.group
@@ -92,7 +92,7 @@ class Site:
         await self.group.propose(command, 64, 5)
 
 
-class World:
+class PlacementCluster:
     """Hosts a, b, c (or others); a leads first."""
 
     def __init__(self, mini: MiniGroup) -> None:
@@ -229,12 +229,14 @@ def _tell(site: Site) -> None:
     site.host.digests.on_applied = on_applied  # type: ignore[method-assign]
 
 
-def told(scenario: Callable[[World], Awaitable[None]], hosts: str = "abc") -> None:
+def run_on_fakes(
+    scenario: Callable[[PlacementCluster], Awaitable[None]], hosts: str = "abc"
+) -> None:
     """Run a scenario in virtual time, and check that nothing is left running."""
 
     async def tell() -> None:
         async with MiniGroup(hosts) as mini:
-            world = World(mini)
+            world = PlacementCluster(mini)
             world.start()
             try:
                 await scenario(world)

@@ -9,20 +9,22 @@ from typing import Any
 import pytest
 
 from quorate.hosts.agents.placement.balancer import CALM_S, COOLING_S, EVERY_S, LEFT_ALONE_S
-from tests.hosts.agents.placement.fake_cluster import IDLE, World, told
+from tests.hosts.agents.placement.fake_cluster import IDLE, PlacementCluster, run_on_fakes
 from tests.hosts.agents.placement.scenes import names
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 HOT = IDLE._replace(cpu_process=1.0)
 
 
-def moved(world: World) -> list[tuple[str, str]]:
+def moved(world: PlacementCluster) -> list[tuple[str, str]]:
     return [move for site in world.sites.values() for move in site.moved]
 
 
-@pytest.mark.runner("abcd", run=told)
-async def test_a_host_that_joins_gets_its_share_and_nobody_moves_twice(world: World, /) -> None:
+@pytest.mark.runner("abcd", run=run_on_fakes)
+async def test_a_host_that_joins_gets_its_share_and_nobody_moves_twice(
+    world: PlacementCluster, /
+) -> None:
     await world.join("a", "b", "c")
     await world.begin(names(200))
     await world.pass_time(CALM_S + 4)
@@ -36,7 +38,7 @@ async def test_a_host_that_joins_gets_its_share_and_nobody_moves_twice(world: Wo
     assert {to for _, to in moves} == {"d"} and len(dict(moves)) == len(moves) <= 50
 
 
-async def test_it_takes_no_step_while_an_agent_waits_for_a_place(world: World, /) -> None:
+async def test_the_balancer_pauses_while_an_agent_is_unplaced(world: PlacementCluster, /) -> None:
     await world.join("a", "b")
     await world.begin(names(60))
     await world.begin(["stuck"], needs={"gpu": "a100"}, within=50)
@@ -47,7 +49,7 @@ async def test_it_takes_no_step_while_an_agent_waits_for_a_place(world: World, /
     assert len(moved(world)) > 10
 
 
-async def test_it_takes_no_step_while_hosts_come_and_go(world: World, /) -> None:
+async def test_the_balancer_pauses_while_hosts_come_and_go(world: PlacementCluster, /) -> None:
     await world.join("a", "b")
     await world.begin(names(60))
     for _ in range(8):
@@ -56,7 +58,9 @@ async def test_it_takes_no_step_while_hosts_come_and_go(world: World, /) -> None
     assert moved(world) == []
 
 
-async def test_only_the_leader_balances_and_a_new_leader_waits_first(world: World, /) -> None:
+async def test_only_the_leader_balances_and_a_new_leader_waits_first(
+    world: PlacementCluster, /
+) -> None:
     await world.join("a", "b")
     await world.begin(names(60))
     await world.join("c")
@@ -74,7 +78,7 @@ async def test_only_the_leader_balances_and_a_new_leader_waits_first(world: Worl
 
 
 async def test_a_host_that_stays_hot_gives_some_and_gets_nothing_for_a_while(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join()
     await world.begin(names(120))
@@ -87,7 +91,7 @@ async def test_a_host_that_stays_hot_gives_some_and_gets_nothing_for_a_while(
     assert [to for _, to in moved(world) if to == "b"] == []
 
 
-async def test_a_host_that_is_hot_for_a_moment_keeps_its_agents(world: World, /) -> None:
+async def test_a_host_that_is_hot_for_a_moment_keeps_its_agents(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(120))
     await world.pass_time(CALM_S + 4)
@@ -99,8 +103,10 @@ async def test_a_host_that_is_hot_for_a_moment_keeps_its_agents(world: World, /)
     assert moved(world) == []
 
 
-@pytest.mark.runner("ab", run=told)
-async def test_what_could_not_move_is_left_alone_for_a_while(world: World, /) -> None:
+@pytest.mark.runner("ab", run=run_on_fakes)
+async def test_an_agent_that_could_not_move_is_skipped_for_a_while(
+    world: PlacementCluster, /
+) -> None:
     await world.join("a", "b")
     await world.begin(names(4))
     world.refuses.update(names(4))
@@ -123,8 +129,8 @@ async def test_what_could_not_move_is_left_alone_for_a_while(world: World, /) ->
     assert world.numbers() == {"b": 4}
 
 
-@pytest.mark.runner("ab", run=told)
-async def test_more_agents_than_are_looked_at_in_one_step(world: World, /) -> None:
+@pytest.mark.runner("ab", run=run_on_fakes)
+async def test_more_agents_than_are_looked_at_in_one_step(world: PlacementCluster, /) -> None:
     """Those in front cannot move; those behind them can."""
 
     await world.join("a", "b")

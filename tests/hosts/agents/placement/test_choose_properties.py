@@ -123,7 +123,9 @@ def test_a_host_that_leaves_moves_only_what_it_had(number: int, salt: int) -> No
 
 @given(st.integers(2, 9), st.integers(50, 400), st.integers(0, 10_000))
 @settings(max_examples=30, deadline=None)
-def test_what_a_dead_host_had_is_shared_by_all_others(number: int, agents: int, salt: int) -> None:
+def test_the_agents_of_a_dead_host_are_spread_over_all_others(
+    number: int, agents: int, salt: int
+) -> None:
     """Agents that lost their host are placed beside those that stay; nobody gets all of them."""
     pool, counts = HostPool(hosts(number + 1)), Counts()
     placed = place_all(names(agents, str(salt)), pool, counts)

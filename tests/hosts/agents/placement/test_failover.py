@@ -7,13 +7,15 @@ import pytest
 from quorate.core.errors import ClusterAtCapacity
 from quorate.core.machine import commands
 from quorate.hosts.agents.placement.failover import BACKOFF_MAX_S, JOIN_GRACE_S
-from tests.hosts.agents.placement.fake_cluster import World, told
+from tests.hosts.agents.placement.fake_cluster import PlacementCluster, run_on_fakes
 from tests.hosts.agents.placement.scenes import names
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 
-async def test_a_thousand_agents_of_a_dead_host_are_shared_by_the_others(world: World, /) -> None:
+async def test_a_thousand_agents_of_a_dead_host_are_shared_by_the_others(
+    world: PlacementCluster, /
+) -> None:
     await world.join()
     await world.begin(names(3000))
     before = world.numbers()
@@ -32,7 +34,7 @@ async def test_a_thousand_agents_of_a_dead_host_are_shared_by_the_others(world: 
     assert stats["placed_total"] == lost and stats["refused_total"] == 0
 
 
-async def test_whoever_stays_is_not_touched(world: World, /) -> None:
+async def test_failover_leaves_the_agents_of_live_hosts_alone(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(300))
     before = {record.name: record for record in world.agents() if record.host != "b"}
@@ -43,7 +45,7 @@ async def test_whoever_stays_is_not_touched(world: World, /) -> None:
     assert "b" not in world.numbers()
 
 
-async def test_a_new_leader_finds_what_the_old_one_left(world: World, /) -> None:
+async def test_a_new_leader_finds_what_the_old_one_left(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(300))
     await world.end("a")  # which leads
@@ -52,7 +54,7 @@ async def test_a_new_leader_finds_what_the_old_one_left(world: World, /) -> None
     assert "a" not in world.numbers() and sum(world.numbers().values()) == 300
 
 
-async def test_only_the_leader_places(world: World, /) -> None:
+async def test_only_the_leader_places(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(100))
     await world.end("c")
@@ -64,8 +66,8 @@ async def test_only_the_leader_places(world: World, /) -> None:
     assert placed["a"] > 0 and placed["b"] == placed["c"] == 0
 
 
-@pytest.mark.runner("abcd", run=told)
-async def test_needs_hold_in_the_second_place_too(world: World, /) -> None:
+@pytest.mark.runner("abcd", run=run_on_fakes)
+async def test_needs_hold_in_the_second_place_too(world: PlacementCluster, /) -> None:
     await world.join("a", "b", labels={"gpu": "a100"})
     await world.join("c", "d")
     await world.begin(names(40), needs={"gpu": "a100"})
@@ -75,9 +77,9 @@ async def test_needs_hold_in_the_second_place_too(world: World, /) -> None:
     assert world.numbers() == {"a": 40}
 
 
-@pytest.mark.runner("abcd", run=told)
-async def test_what_no_host_can_take_waits_where_it_is_and_comes_back_with_the_next_host(
-    world: World, /
+@pytest.mark.runner("abcd", run=run_on_fakes)
+async def test_an_agent_that_fits_no_host_waits_for_the_next_host(
+    world: PlacementCluster, /
 ) -> None:
     await world.join("a", "b")
     await world.join("c", labels={"gpu": "a100"})
@@ -93,7 +95,7 @@ async def test_what_no_host_can_take_waits_where_it_is_and_comes_back_with_the_n
     assert world.leader.placement.replacer.idle
 
 
-async def passes_within(world: World, seconds: float) -> int:
+async def passes_within(world: PlacementCluster, seconds: float) -> int:
     """How often the leader scans for agents without a host."""
     replacer = world.leader.placement.replacer
     before = replacer.statistics()["passes_total"]
@@ -101,7 +103,7 @@ async def passes_within(world: World, seconds: float) -> int:
     return replacer.statistics()["passes_total"] - before
 
 
-async def test_nothing_is_done_while_all_is_well(world: World, /) -> None:
+async def test_nothing_is_done_while_all_is_well(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(50))
     await world.pass_time(2)
@@ -114,7 +116,7 @@ async def test_nothing_is_done_while_all_is_well(world: World, /) -> None:
 
 
 async def test_a_start_without_room_says_what_is_missing_unless_it_may_wait(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join(capacity={"slots": 1})
     await world.begin(names(3))
@@ -124,7 +126,9 @@ async def test_a_start_without_room_says_what_is_missing_unless_it_may_wait(
     assert world.numbers() == {"a": 1, "b": 1, "c": 1, "": 1}
 
 
-async def test_a_waiting_start_gets_the_room_that_another_one_leaves(world: World, /) -> None:
+async def test_a_waiting_start_gets_the_room_that_another_one_leaves(
+    world: PlacementCluster, /
+) -> None:
     await world.join(capacity={"slots": 1})
     await world.begin(names(3))
     await world.begin(["waits"], within=60)
@@ -136,7 +140,7 @@ async def test_a_waiting_start_gets_the_room_that_another_one_leaves(world: Worl
     assert record is not None and record.status == "starting"
 
 
-async def test_who_waited_longest_comes_first(world: World, /) -> None:
+async def test_the_longest_waiting_agent_is_placed_first(world: PlacementCluster, /) -> None:
     await world.join(capacity={"slots": 1})
     await world.begin(names(3))
     for name in ("zoe", "yan", "xavier"):
@@ -149,7 +153,7 @@ async def test_who_waited_longest_comes_first(world: World, /) -> None:
 
 
 async def test_past_its_deadline_a_waiting_start_is_stopped_and_the_reason_says_why(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join(capacity={"slots": 1})
     await world.begin(names(3))
@@ -176,7 +180,7 @@ async def test_past_its_deadline_a_waiting_start_is_stopped_and_the_reason_says_
 
 
 async def test_an_agent_that_once_had_a_place_is_never_stopped_for_want_of_one(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join("a")
     await world.begin(["old"], within=5)
@@ -193,7 +197,7 @@ async def test_an_agent_that_once_had_a_place_is_never_stopped_for_want_of_one(
 
 
 async def test_when_all_hosts_start_again_the_first_does_not_get_everything(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join()
     await world.begin(names(300))
@@ -209,7 +213,9 @@ async def test_when_all_hosts_start_again_the_first_does_not_get_everything(
     assert max(world.numbers().values()) <= 1.25 * 100 + 1
 
 
-async def test_a_member_that_never_runs_agents_is_not_waited_for_long(world: World, /) -> None:
+async def test_a_member_that_never_runs_agents_is_not_waited_for_long(
+    world: PlacementCluster, /
+) -> None:
     await world.join("a", "b")
     await world.pass_time(JOIN_GRACE_S)
     await world.begin(names(30))
@@ -218,7 +224,7 @@ async def test_a_member_that_never_runs_agents_is_not_waited_for_long(world: Wor
     assert world.numbers() == {"a": 30}
 
 
-async def test_without_a_majority_it_backs_off_and_then_goes_on(world: World, /) -> None:
+async def test_without_a_majority_it_backs_off_and_then_goes_on(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(900))
     await world.end("c")
@@ -230,8 +236,10 @@ async def test_without_a_majority_it_backs_off_and_then_goes_on(world: World, /)
     assert set(world.numbers()) == {"a", "b"}
 
 
-@pytest.mark.runner("abcd", run=told)
-async def test_a_host_that_goes_while_agents_are_on_their_way_to_it(world: World, /) -> None:
+@pytest.mark.runner("abcd", run=run_on_fakes)
+async def test_a_host_that_goes_while_agents_are_on_their_way_to_it(
+    world: PlacementCluster, /
+) -> None:
     await world.join()
     await world.begin(names(300))
     await world.end("c")
@@ -240,7 +248,7 @@ async def test_a_host_that_goes_while_agents_are_on_their_way_to_it(world: World
     assert set(world.numbers()) == {"a", "d"} and sum(world.numbers().values()) == 300
 
 
-async def test_a_leader_that_is_late_harms_nobody(world: World, /) -> None:
+async def test_a_leader_that_is_late_harms_nobody(world: PlacementCluster, /) -> None:
     """A deposed leader acts on stale state. The group refuses its outdated decisions."""
 
     await world.join()
@@ -253,7 +261,7 @@ async def test_a_leader_that_is_late_harms_nobody(world: World, /) -> None:
     assert [record.name for record in world.agents() if record.epoch == record.life]
 
 
-async def test_failed_agents_are_left_alone(world: World, /) -> None:
+async def test_failed_agents_are_left_alone(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(30))
     for record in world.agents():

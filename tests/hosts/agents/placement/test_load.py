@@ -14,18 +14,18 @@ from quorate.hosts.agents.placement.host_views import STALE_S
 from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter, SystemProbe
 from quorate.hosts.model.context import LoadSample
 from tests.core.group.virtual import run_virtual
-from tests.hosts.agents.placement.fake_cluster import IDLE, World, told
+from tests.hosts.agents.placement.fake_cluster import IDLE, PlacementCluster, run_on_fakes
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 BUSY = IDLE._replace(cpu_machine=0.9, memory=0.6)
 
 
-def load(world: World, of: str, at: str = "a") -> Any:
+def load(world: PlacementCluster, of: str, at: str = "a") -> Any:
     return world.sites[at].placement.meter.load(of)
 
 
-async def test_everybody_hears_of_everybody_within_a_second(world: World, /) -> None:
+async def test_everybody_hears_of_everybody_within_a_second(world: PlacementCluster, /) -> None:
     world.sites["b"].reading = BUSY
     await world.pass_time(6)
     for at in world.sites:
@@ -34,7 +34,7 @@ async def test_everybody_hears_of_everybody_within_a_second(world: World, /) -> 
         assert load(world, "c", at).age_s <= 1.01
 
 
-async def test_it_is_told_once_a_second_to_each_of_the_others(world: World, /) -> None:
+async def test_load_is_reported_to_each_peer_once_a_second(world: PlacementCluster, /) -> None:
     await world.pass_time(10.5)
     messages = [message for message in world.said if message["type"] == TYPE]
     assert len(messages) == 3 * 2 * 11
@@ -42,7 +42,7 @@ async def test_it_is_told_once_a_second_to_each_of_the_others(world: World, /) -
     assert size < 120, "gossip of the load is small"
 
 
-async def test_one_figure_alone_says_little(world: World, /) -> None:
+async def test_one_figure_alone_says_little(world: PlacementCluster, /) -> None:
     """A one-second spike does not change placement."""
 
     await world.pass_time(3.5)
@@ -54,13 +54,15 @@ async def test_one_figure_alone_says_little(world: World, /) -> None:
     assert load(world, "b").cpu < 0.1
 
 
-async def test_the_busiest_core_counts_since_a_host_has_only_one(world: World, /) -> None:
+async def test_the_busiest_core_counts_since_a_host_has_only_one(
+    world: PlacementCluster, /
+) -> None:
     world.sites["b"].reading = IDLE._replace(cpu_machine=0.25, cpu_process=1.0)
     await world.pass_time(8)
     assert load(world, "b").cpu > 0.95
 
 
-async def test_a_host_that_says_nothing_more_counts_as_unknown(world: World, /) -> None:
+async def test_a_host_that_says_nothing_more_counts_as_unknown(world: PlacementCluster, /) -> None:
     await world.join()
     await world.pass_time(2)
     before = {shown["id"]: shown["weight"] for shown in world.sites["a"].shown()}
@@ -72,7 +74,7 @@ async def test_a_host_that_says_nothing_more_counts_as_unknown(world: World, /) 
 
 
 async def test_memory_and_cores_of_the_machine_are_what_there_is_unless_the_host_says_less(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join("a", "b")
     await world.join("c", capacity={"memory_mb": 100})
@@ -140,8 +142,10 @@ async def test_a_loop_that_is_late_is_seen_and_soon_forgotten() -> None:
 
 @pytest.mark.parametrize("field", FIELDS)
 @pytest.mark.parametrize("value", [None, -1, 0.5, "much", True, 1 << 60])
-@pytest.mark.runner("ab", run=told)
-async def test_malformed_gossip_is_refused(world: World, /, field: str, value: Any) -> None:
+@pytest.mark.runner("ab", run=run_on_fakes)
+async def test_malformed_gossip_is_refused(
+    world: PlacementCluster, /, field: str, value: Any
+) -> None:
     meter = world.sites["a"].placement.meter
     message = {**world.sites["b"].placement.meter.message(), field: value}
     with pytest.raises(ProtocolError):

@@ -7,20 +7,20 @@ import pytest
 from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.occupancy import PENDING_S, READ_PAGE_AGENTS
 from quorate.hosts.agents.placement.requirements import demand
-from tests.hosts.agents.placement.fake_cluster import World, told
+from tests.hosts.agents.placement.fake_cluster import PlacementCluster, run_on_fakes
 from tests.hosts.agents.placement.scenes import names
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 BIG = {"memory_mb": 2}
 
 
-def reserved(world: World, at: str = "a") -> dict[str, float]:
+def reserved(world: PlacementCluster, at: str = "a") -> dict[str, float]:
     """Host -> memory given out, as the host `at` counts it."""
     return {shown["id"]: shown["reserved"].get("memory_mb", 0) for shown in world.sites[at].shown()}
 
 
-async def test_every_host_counts_what_every_other_one_placed(world: World, /) -> None:
+async def test_every_host_counts_what_every_other_one_placed(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(30), at="b", resources=BIG)
     for site in world.sites:
@@ -29,7 +29,7 @@ async def test_every_host_counts_what_every_other_one_placed(world: World, /) ->
     assert placed == world.numbers()
 
 
-async def test_moves_and_deaths_are_followed(world: World, /) -> None:
+async def test_moves_and_deaths_are_followed(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(30), resources=BIG)
     await world.end("c")
@@ -44,7 +44,7 @@ async def test_moves_and_deaths_are_followed(world: World, /) -> None:
     assert statistics["tracked"] == statistics["pending"] == 0
 
 
-async def test_quotas_hold_in_a_burst_from_one_host(world: World, /) -> None:
+async def test_quotas_hold_in_a_burst_from_one_host(world: PlacementCluster, /) -> None:
     await world.join(capacity={"memory_mb": 20})
     await world.begin(names(30), resources=BIG)
     assert reserved(world) == {"a": 20, "b": 20, "c": 20}
@@ -53,7 +53,7 @@ async def test_quotas_hold_in_a_burst_from_one_host(world: World, /) -> None:
 
 
 async def test_a_choice_that_came_to_nothing_counts_for_a_while_and_no_longer(
-    world: World, /
+    world: PlacementCluster, /
 ) -> None:
     await world.join(capacity={"slots": 1})
     site = world.sites["a"]
@@ -65,13 +65,15 @@ async def test_a_choice_that_came_to_nothing_counts_for_a_while_and_no_longer(
     assert candidates.find("late", wanted) is not None
 
 
-async def test_a_choice_is_not_counted_twice_when_it_is_applied(world: World, /) -> None:
+async def test_a_choice_is_not_counted_twice_when_it_is_applied(world: PlacementCluster, /) -> None:
     await world.join(capacity={"slots": 20})
     await world.begin(names(60))
     assert world.numbers() == {"a": 20, "b": 20, "c": 20}
 
 
-async def test_a_host_that_starts_late_reads_what_is_placed_already(world: World, /) -> None:
+async def test_a_host_that_starts_late_reads_what_is_placed_already(
+    world: PlacementCluster, /
+) -> None:
     await world.join()
     await world.begin(names(2 * READ_PAGE_AGENTS + 7), resources=BIG)
     late = world.sites["b"].placement
@@ -82,7 +84,7 @@ async def test_a_host_that_starts_late_reads_what_is_placed_already(world: World
     assert reserved(world, "b") == reserved(world, "a")
 
 
-async def test_what_changes_while_it_reads_is_counted_once(world: World, /) -> None:
+async def test_a_change_during_the_scan_is_counted_once(world: PlacementCluster, /) -> None:
     await world.join()
     await world.begin(names(2 * READ_PAGE_AGENTS), resources=BIG)
     late = world.sites["b"].placement

@@ -107,7 +107,7 @@ class Place:
 # --- scenarios ------------------------------------------------------------------------------------
 
 
-def test_what_was_placed_well_stays() -> None:
+def test_well_placed_agents_are_not_moved() -> None:
     place = Place(hosts(5))
     place.spread(200)
     assert place.step() == []
@@ -152,7 +152,7 @@ def test_no_more_than_so_many_at_once() -> None:
     assert place.step(0) == []
 
 
-def test_it_goes_on_until_it_is_even_and_not_just_no_longer_bad() -> None:
+def test_rebalancing_continues_until_the_load_is_even() -> None:
     """Hysteresis: slightly more than a fair share is tolerated, unless rebalancing has begun."""
     place = Place(hosts(2))
     place.fill("h0", 56)
@@ -203,7 +203,7 @@ def test_too_much_given_out_is_taken_back_in_the_fewest_moves() -> None:
     assert place.step() == []
 
 
-def test_what_fits_nowhere_stays_where_it_is() -> None:
+def test_an_agent_that_fits_nowhere_else_is_not_moved() -> None:
     full = [host("h0", capacity={"memory_mb": 100}), host("h1", capacity={"memory_mb": 100})]
     place = Place(full)
     place.put("h0", "big", demand("shop", resources={"memory_mb": 500}))
@@ -226,7 +226,7 @@ def test_a_hot_host_keeps_its_only_agent() -> None:
     assert place.step() == []
 
 
-def test_where_all_are_hot_nothing_moves() -> None:
+def test_no_agent_moves_if_all_hosts_are_overloaded() -> None:
     place = Place([host("h0", load=HOT), host("h1", load=HOT)])
     place.fill("h0", 20)
     place.fill("h1", 20)
@@ -327,7 +327,7 @@ def test_every_move_makes_it_better_or_leaves_it_as_good(place: Place, moves_max
 
 @given(places())
 @settings(max_examples=60, deadline=None)
-def test_it_comes_to_rest(place: Place) -> None:
+def test_rebalancing_terminates(place: Place) -> None:
     """Agents do not oscillate. (A host that is always reported as hot gives up all its agents.)"""
     place.change([host(v.id, capacity=v.capacity, labels=v.labels) for v in place.pool.views])
     place.settle()
@@ -352,7 +352,7 @@ def test_one_more_host_moves_no_more_than_its_share(number: int, agents: int, sa
 
 @given(places())
 @settings(max_examples=60, deadline=None)
-def test_whoever_gives_is_among_the_donors(place: Place) -> None:
+def test_every_source_of_a_move_is_among_the_donors(place: Place) -> None:
     """The shell reads the agents of donors only."""
     known = set(donors(place.pool, place.counts))
     assert {move.source for move in place.step()} <= known

@@ -34,7 +34,7 @@ MISTAKES: list[tuple[dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("given", "said"), MISTAKES)
-def test_a_mistake_is_said_when_it_is_made(given: dict[str, Any], said: str) -> None:
+def test_invalid_requirements_are_refused_at_once(given: dict[str, Any], said: str) -> None:
     with pytest.raises(UsageError, match=said):
         demand("shop", **given)
 
@@ -76,17 +76,17 @@ def test_one_slot_is_what_every_agent_takes_and_is_not_written_down() -> None:
 
 
 @given(demands())
-def test_it_travels_in_the_spec(what: Requirements) -> None:
+def test_requirements_are_stored_in_the_spec(what: Requirements) -> None:
     travelled = codec.decode_value(codec.encode_value(what.to_plain()))
     assert Requirements.from_plain(travelled) == what
 
 
-def test_what_a_newer_version_added_is_left_out() -> None:
+def test_fields_of_a_newer_version_are_ignored() -> None:
     plain = {"kind": "shop", "version": 1, "hints": {"near": "x", "moon": "full"}, "tide": 3}
     assert Requirements.from_plain(plain) == demand("shop", hints={"near": "x"})
 
 
 @pytest.mark.parametrize("plain", [7, ["shop"], {"kind": 3}, {"kind": "a", "version": "new"}])
-def test_what_cannot_have_been_written_is_refused(plain: Any) -> None:
+def test_malformed_stored_requirements_are_refused(plain: Any) -> None:
     with pytest.raises(UsageError):
         Requirements.from_plain(plain)

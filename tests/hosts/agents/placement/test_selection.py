@@ -173,7 +173,7 @@ def test_the_first_choice_is_the_highest_rank() -> None:
 # --- no eligible host -----------------------------------------------------------------------------
 
 
-def test_it_is_said_of_each_host_what_it_lacks() -> None:
+def test_the_refusal_names_what_each_host_lacks() -> None:
     what = demand("shop", 2, resources={"memory_mb": 500}, needs={"zone": "east"})
     east = {"zone": "east"}
     two = {"shop": 2}

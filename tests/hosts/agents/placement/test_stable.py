@@ -47,7 +47,7 @@ def test_other_processes_choose_the_same() -> None:
     assert elsewhere("1") == elsewhere("4711") == all_choices()
 
 
-def test_it_is_what_it_was() -> None:
+def test_placement_matches_its_recorded_results() -> None:
     """Placements outlast versions, so these values must never change."""
     assert point("agent:1") == 0x4F3FC404F3611F51
     assert " ".join(all_choices()[:12]) == "h4 h5 h6 h3 h1 h2 h1 h2 h4 h6 h5 h2"

@@ -117,7 +117,7 @@ class FakeTenancy:
 class MiniEngine:
     """A stub for the engine of one host."""
 
-    def __init__(self, world: World, host: MiniHost, reminders: type[Reminders]) -> None:
+    def __init__(self, world: FakeCluster, host: MiniHost, reminders: type[Reminders]) -> None:
         self.host = host
         self.group = host.group
         self.host_id = host.name
@@ -257,7 +257,7 @@ class MiniEngine:
             await activation.wait_ended()
 
 
-class World:
+class FakeCluster:
     """Hosts a, b and c, each with a lease to run agents under."""
 
     def __init__(self, mini: MiniGroup, reminders: type[Reminders] = Reminders) -> None:
@@ -354,14 +354,14 @@ def _tell(host: MiniHost, listener: Callable[[], None]) -> None:
     host.digests.on_applied = on_applied  # type: ignore[method-assign]
 
 
-def told(
-    scenario: Callable[[World], Awaitable[None]], reminders: type[Reminders] = Reminders
+def run_on_fakes(
+    scenario: Callable[[FakeCluster], Awaitable[None]], reminders: type[Reminders] = Reminders
 ) -> None:
     """Run a scenario in virtual time, and check that nothing is left running."""
 
     async def tell() -> None:
         async with MiniGroup("abc") as mini:
-            world = World(mini, reminders)
+            world = FakeCluster(mini, reminders)
             await world.join()
             try:
                 await scenario(world)

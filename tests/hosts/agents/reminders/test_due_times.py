@@ -40,7 +40,7 @@ def test_once_and_again_and_at_a_time() -> None:
         {"at": 1e30},
     ],
 )
-def test_what_makes_no_sense_is_refused(given: dict[str, Any]) -> None:
+def test_invalid_reminder_options_are_refused(given: dict[str, Any]) -> None:
     with pytest.raises(UsageError):
         plan(**given)
 
@@ -59,7 +59,7 @@ def test_ids_and_data_are_checked() -> None:
         due_times.encode_data("x", "y" * 20_000)
 
 
-def test_it_fires_once_for_all_that_was_missed_and_keeps_its_rhythm() -> None:
+def test_a_reminder_fires_once_for_all_missed_times_and_keeps_its_period() -> None:
     hourly = Reminder("tick", NOW_MS, 3_600_000, b"")
     assert due_times.after_firing(hourly, NOW_MS) == (NOW_MS + 3_600_000, 0)
     assert due_times.after_firing(hourly, NOW_MS + 3_599_999) == (NOW_MS + 3_600_000, 0)
@@ -81,7 +81,7 @@ def test_the_next_time_is_always_later_than_now_and_on_the_beat() -> None:
             assert found.missed == (found.due_ms - NOW_MS) // period - 1
 
 
-def test_what_is_set_again_by_each_activation_keeps_its_rhythm() -> None:
+def test_a_reminder_that_each_activation_sets_again_keeps_its_period() -> None:
     there = Reminder("tick", NOW_MS + 10, 60_000, b"d")
     assert due_times.stands_already(there, due_times.Plan(NOW_MS + 60_000, 60_000), b"d", at=False)
     assert not due_times.stands_already(
@@ -117,7 +117,7 @@ def test_a_piece_is_handed_out_once_at_a_time_and_the_earliest_first() -> None:
     assert [e.key for e in schedule.take(30, 9)] == ["late"]
 
 
-def test_what_stands_anew_is_another_piece_and_the_old_try_means_nothing() -> None:
+def test_a_replaced_delivery_ignores_the_outcome_of_its_old_attempt() -> None:
     schedule = Schedule()
     schedule.set("x", {"tick": 10})
     (old,) = schedule.take(10, 9)
@@ -133,7 +133,7 @@ def test_what_stands_anew_is_another_piece_and_the_old_try_means_nothing() -> No
     assert schedule.next_at_ms() is None and "x" not in schedule and len(schedule) == 0
 
 
-def test_what_is_gone_leaves_nothing_in_the_heap() -> None:
+def test_a_removed_delivery_leaves_nothing_in_the_heap() -> None:
     schedule = Schedule()
     for round_ in range(1000):
         schedule.set("x", {"tick": 1_000_000 + round_})

@@ -13,7 +13,7 @@ from quorate.hosts.agents.reminders import due_times
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.model.turn import current_turn
-from tests.hosts.agents.reminders.fake_cluster import World, told
+from tests.hosts.agents.reminders.fake_cluster import FakeCluster, run_on_fakes
 
 fails_first: list[str] = []
 
@@ -41,7 +41,7 @@ def remind(id_: str, **when: Any) -> Any:
 # --- scenarios ------------------------------------------------------------------------------------
 
 
-async def crash_right_after_the_commit(world: World) -> None:
+async def crash_right_after_the_commit(world: FakeCluster) -> None:
     """The host is gone the moment the turn has been committed; another takes over."""
     await world.start(Counter)
     await world.turn("x", remind("bill", after=5))
@@ -59,7 +59,7 @@ async def crash_right_after_the_commit(world: World) -> None:
     assert world.value("x", "bill", "b") == 1
 
 
-async def due_while_nobody_ran_it(world: World) -> None:
+async def due_while_nobody_ran_it(world: FakeCluster) -> None:
     await world.start(Counter)
     await world.turn("x", remind("bill", after=5))
     world.mini.cut("a")
@@ -70,7 +70,7 @@ async def due_while_nobody_ran_it(world: World) -> None:
     assert world.value("x", "bill", "b") == 1
 
 
-async def the_handler_raises_once(world: World) -> None:
+async def the_handler_raises_once(world: FakeCluster) -> None:
     await world.start(Counter)
     fails_first.append("not today")
     await world.turn("x", remind("bill", after=5))
@@ -78,7 +78,7 @@ async def the_handler_raises_once(world: World) -> None:
     assert world.value("x", "bill") == 1
 
 
-async def set_by_each_activation(world: World) -> None:
+async def set_by_each_activation(world: FakeCluster) -> None:
     await world.start(Counter)
     for _ in range(8):
         await world.turn("x", remind("tick", every=10))
@@ -86,7 +86,7 @@ async def set_by_each_activation(world: World) -> None:
     assert world.value("x", "tick") == 4
 
 
-async def taken_out_of_memory(world: World) -> None:
+async def taken_out_of_memory(world: FakeCluster) -> None:
     await world.start(Counter)
     await world.turn("x", remind("bill", after=5))
     world.a.let_go("x")
@@ -151,7 +151,7 @@ class OnlyInMemory(Reminders):
             super()._begin(delivery)
 
 
-SCENARIOS: dict[str, tuple[Callable[[World], Awaitable[None]], type[Reminders] | None]] = {
+SCENARIOS: dict[str, tuple[Callable[[FakeCluster], Awaitable[None]], type[Reminders] | None]] = {
     "fires twice after a failover": (crash_right_after_the_commit, SettlesAfterwards),
     "a missed one is forgotten": (due_while_nobody_ran_it, ForgetsTheMissed),
     "a crash of the handler loses it": (the_handler_raises_once, SettlesWhateverHappens),
@@ -169,7 +169,7 @@ def fresh() -> None:
 @pytest.mark.parametrize("what", SCENARIOS)
 def test_the_product_holds(what: str) -> None:
     scenario, _ = SCENARIOS[what]
-    told(scenario)
+    run_on_fakes(scenario)
 
 
 @pytest.mark.parametrize("what", SCENARIOS)
@@ -178,4 +178,4 @@ def test_the_fault_is_found(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if fault is None:
         monkeypatch.setattr(due_times, "stands_already", lambda *_, **__: False)
     with pytest.raises(AssertionError):
-        told(scenario, fault or Reminders)
+        run_on_fakes(scenario, fault or Reminders)

@@ -9,9 +9,9 @@ import pytest
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.durable_message import DEAD, RETRY
-from tests.hosts.agents.reminders.fake_cluster import World, told
+from tests.hosts.agents.reminders.fake_cluster import FakeCluster, run_on_fakes
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 fired: list[tuple[str, str, Any, int]] = []
 """(host, id, data, how many were missed) of every run of a handler, committed or not."""
@@ -47,7 +47,7 @@ def remind(id_: str, **when: Any) -> Any:
     return work
 
 
-async def test_a_one_shot_fires_once_and_is_gone(world: World, /) -> None:
+async def test_a_one_shot_fires_once_and_is_gone(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("bill", after=5, data={"sum": 3}))
     assert [r.id for r in world.b.group.machine.reminders("x")] == ["bill"]
@@ -59,7 +59,7 @@ async def test_a_one_shot_fires_once_and_is_gone(world: World, /) -> None:
     assert len(fired) == 1 and world.a.group.machine.reminders("x") == []
 
 
-async def test_a_periodic_one_fires_at_each_period(world: World, /) -> None:
+async def test_a_periodic_one_fires_at_each_period(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("tick", every=10))
     for n in range(1, 6):
@@ -68,7 +68,7 @@ async def test_a_periodic_one_fires_at_each_period(world: World, /) -> None:
     assert {missed for _, _, _, missed in fired} == {0}
 
 
-async def test_it_is_set_with_the_turn_or_not_at_all(world: World, /) -> None:
+async def test_a_reminder_is_set_atomically_with_its_turn(world: FakeCluster, /) -> None:
     await world.start(Clerk)
 
     async def breaks(agent: Any) -> None:
@@ -83,7 +83,7 @@ async def test_it_is_set_with_the_turn_or_not_at_all(world: World, /) -> None:
     assert world.a.group.machine.reminders("x") == []
 
 
-async def test_a_turn_sees_what_it_set_and_forgot(world: World, /) -> None:
+async def test_a_turn_sees_what_it_set_and_forgot(world: FakeCluster, /) -> None:
     record = await world.start(Clerk)
 
     async def work(agent: Any) -> None:
@@ -104,7 +104,9 @@ async def test_a_turn_sees_what_it_set_and_forgot(world: World, /) -> None:
     assert fired == [("a", "b", [2], 0)]
 
 
-async def test_setting_it_in_every_activation_does_not_put_it_off_for_ever(world: World, /) -> None:
+async def test_setting_it_in_every_activation_does_not_put_it_off_for_ever(
+    world: FakeCluster, /
+) -> None:
     await world.start(Clerk)
     for _ in range(10):
         await world.turn("x", remind("tick", every=10, data="d"))
@@ -112,7 +114,7 @@ async def test_setting_it_in_every_activation_does_not_put_it_off_for_ever(world
     assert world.value("x", "tick") == 4
 
 
-async def test_a_handler_may_set_its_own_reminder_again(world: World, /) -> None:
+async def test_a_handler_may_set_its_own_reminder_again(world: FakeCluster, /) -> None:
     class Chain(Agent):
         kind = "chain"
         idle_after_s = None
@@ -129,7 +131,7 @@ async def test_a_handler_may_set_its_own_reminder_again(world: World, /) -> None
     assert world.a.group.machine.reminders("x") == []
 
 
-async def test_it_wakes_an_agent_that_is_not_in_memory(world: World, /) -> None:
+async def test_a_reminder_activates_a_passive_agent(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("bill", after=5))
     world.a.let_go("x")
@@ -138,7 +140,9 @@ async def test_it_wakes_an_agent_that_is_not_in_memory(world: World, /) -> None:
     assert world.value("x", "bill") == 1 and "x" in world.a.here
 
 
-async def test_missed_ones_fire_on_recovery_and_say_how_many_there_were(world: World, /) -> None:
+async def test_missed_ones_fire_on_recovery_and_say_how_many_there_were(
+    world: FakeCluster, /
+) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("once", after=5))
     await world.turn("x", remind("tick", every=10))
@@ -159,7 +163,9 @@ async def test_missed_ones_fire_on_recovery_and_say_how_many_there_were(world: W
     assert world.b.parts.reminders.statistics()["failed_total"] == 0
 
 
-async def test_it_fires_once_though_two_hosts_think_they_own_the_agent(world: World, /) -> None:
+async def test_a_reminder_fires_once_though_two_hosts_think_they_own_the_agent(
+    world: FakeCluster, /
+) -> None:
     """The old host has not seen the new binding, considers its lease valid, and also fires. Its
     turn's writes are refused.
     """
@@ -191,7 +197,7 @@ async def test_it_fires_once_though_two_hosts_think_they_own_the_agent(world: Wo
     assert world.value("x", "tick", "b") == 4
 
 
-async def test_a_second_turn_for_the_same_firing_is_refused(world: World, /) -> None:
+async def test_a_second_turn_for_the_same_firing_is_refused(world: FakeCluster, /) -> None:
     """Two engines of one host, as after a mistake of ours: the mark names the due time."""
 
     record = await world.start(Clerk)
@@ -206,7 +212,7 @@ async def test_a_second_turn_for_the_same_firing_is_refused(world: World, /) -> 
         )
 
 
-async def test_a_handler_that_raises_is_rolled_back_and_tried_again(world: World, /) -> None:
+async def test_a_handler_that_raises_is_rolled_back_and_tried_again(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     failing.add("bill")
     await world.turn("x", remind("bill", after=5))
@@ -219,7 +225,7 @@ async def test_a_handler_that_raises_is_rolled_back_and_tried_again(world: World
     assert world.a.problems == []
 
 
-async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(world: World, /) -> None:
+async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     failing.add("bill")
     await world.turn("x", remind("bill", after=1))
@@ -234,7 +240,7 @@ async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(world: World, 
 
 
 async def test_a_periodic_one_that_always_fails_goes_on_with_the_next_period(
-    world: World, /
+    world: FakeCluster, /
 ) -> None:
     await world.start(Clerk)
     failing.add("tick")
@@ -246,7 +252,7 @@ async def test_a_periodic_one_that_always_fails_goes_on_with_the_next_period(
     assert len(fired) == RETRY.tries + 1 and world.value("x", "tick") == 1
 
 
-async def test_trouble_of_the_world_is_nobodys_failure(world: World, /) -> None:
+async def test_a_cluster_fault_does_not_count_as_a_failed_attempt(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("bill", after=5))
     world.mini.lead(None)
@@ -259,7 +265,7 @@ async def test_trouble_of_the_world_is_nobodys_failure(world: World, /) -> None:
     assert world.value("x", "bill") == 1 and world.a.problems == []
 
 
-async def test_nothing_fires_while_the_host_may_not_act(world: World, /) -> None:
+async def test_nothing_fires_while_the_host_may_not_act(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("bill", after=5))
     world.a.tenancy.believes = False
@@ -271,7 +277,7 @@ async def test_nothing_fires_while_the_host_may_not_act(world: World, /) -> None
     assert world.value("x", "bill") == 1
 
 
-async def test_it_goes_with_the_life_of_the_agent(world: World, /) -> None:
+async def test_a_reminder_ends_with_the_incarnation_of_its_agent(world: FakeCluster, /) -> None:
     await world.start(Clerk)
     await world.turn("x", remind("tick", every=10))
     await world.a.bindings.stop("x")
@@ -280,7 +286,7 @@ async def test_it_goes_with_the_life_of_the_agent(world: World, /) -> None:
     assert fired == [] and len(world.a.parts.reminders.schedule) == 0
 
 
-async def test_a_snapshot_in_place_of_entries_loses_none(world: World, /) -> None:
+async def test_a_snapshot_in_place_of_entries_loses_none(world: FakeCluster, /) -> None:
     for n in range(5):
         await world.start(Clerk, f"x{n}")
         await world.turn(f"x{n}", remind("tick", every=10))
@@ -291,7 +297,7 @@ async def test_a_snapshot_in_place_of_entries_loses_none(world: World, /) -> Non
     assert [world.value(f"x{n}", "tick") for n in range(5)] == [1] * 5
 
 
-async def test_many_due_at_once_are_tried_some_at_a_time(world: World, /) -> None:
+async def test_many_due_at_once_are_tried_some_at_a_time(world: FakeCluster, /) -> None:
     await world.start(Clerk)
 
     async def many(agent: Agent) -> None:
@@ -306,7 +312,7 @@ async def test_many_due_at_once_are_tried_some_at_a_time(world: World, /) -> Non
     assert done == [1] * 400
 
 
-async def test_bad_input(world: World, /) -> None:
+async def test_bad_input(world: FakeCluster, /) -> None:
     await world.start(Clerk)
 
     async def wrong(agent: Any) -> None:

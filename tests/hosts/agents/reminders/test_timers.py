@@ -9,9 +9,9 @@ import pytest
 from quorate.core.errors import Fenced, LimitExceeded, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.reminders.timers import TIMERS_PER_AGENT_MAX, Timers
-from tests.hosts.agents.reminders.fake_cluster import World, told
+from tests.hosts.agents.reminders.fake_cluster import FakeCluster, run_on_fakes
 
-pytestmark = pytest.mark.runner(run=told)
+pytestmark = pytest.mark.runner(run=run_on_fakes)
 
 
 class Clock(Agent):
@@ -37,14 +37,14 @@ class Clock(Agent):
         state.put("ticks", (state.get("ticks") or 0) + 1)
 
 
-async def clock_of(world: World) -> Clock:
+async def clock_of(world: FakeCluster) -> Clock:
     await world.start(Clock)
     agent: Any = world.a.bring_up("x").agent
     await world.settle()
     return agent
 
 
-async def test_once_and_every(world: World, /) -> None:
+async def test_once_and_every(world: FakeCluster, /) -> None:
     clock = await clock_of(world)
     began = world.a.now()
     clock.timer(clock.tick, after=3)
@@ -59,7 +59,9 @@ async def test_once_and_every(world: World, /) -> None:
     assert not world.a.parts.timers.has(world.a.here["x"])
 
 
-async def test_what_came_due_while_the_machine_slept_is_done_when_it_wakes(world: World, /) -> None:
+async def test_timers_that_came_due_during_a_suspension_fire_on_waking(
+    world: FakeCluster, /
+) -> None:
     clock = await clock_of(world)
     clock.timer(clock.tick, after=60)
     clock.timer(clock.tick, after=90)
@@ -74,7 +76,7 @@ async def test_what_came_due_while_the_machine_slept_is_done_when_it_wakes(world
     assert len(clock.ticks) == 2
 
 
-async def test_each_is_a_turn_that_is_rolled_back_when_it_raises(world: World, /) -> None:
+async def test_each_is_a_turn_that_is_rolled_back_when_it_raises(world: FakeCluster, /) -> None:
     clock = await clock_of(world)
     clock.broken = True
     clock.timer(clock.tick, every=1)
@@ -86,7 +88,7 @@ async def test_each_is_a_turn_that_is_rolled_back_when_it_raises(world: World, /
     assert world.value("x", "ticks") == 1
 
 
-async def test_one_that_takes_longer_than_its_period_does_not_pile_up(world: World, /) -> None:
+async def test_a_timer_that_outlasts_its_period_does_not_pile_up(world: FakeCluster, /) -> None:
     clock = await clock_of(world)
     began = world.a.now()
     clock.slow_s = 2.5
@@ -96,7 +98,7 @@ async def test_one_that_takes_longer_than_its_period_does_not_pile_up(world: Wor
     assert len(world.a.here["x"].queue) == 0
 
 
-async def test_it_ends_with_the_activation(world: World, /) -> None:
+async def test_a_timer_ends_with_its_activation(world: FakeCluster, /) -> None:
     clock = await clock_of(world)
     clock.timer(clock.tick, every=1)
     activation = world.a.here["x"]
@@ -108,7 +110,7 @@ async def test_it_ends_with_the_activation(world: World, /) -> None:
         clock.timer(clock.tick, every=1)
 
 
-async def test_no_turn_begins_while_the_host_may_not_act(world: World, /) -> None:
+async def test_no_turn_begins_while_the_host_may_not_act(world: FakeCluster, /) -> None:
     """A timer of an old epoch does nothing: not when it is due, not when it is set."""
 
     clock = await clock_of(world)
@@ -124,7 +126,7 @@ async def test_no_turn_begins_while_the_host_may_not_act(world: World, /) -> Non
     assert len(clock.ticks) == 2  # the delayed one, and then on schedule
 
 
-async def test_a_timer_that_fires_on_an_old_host_is_fenced(world: World, /) -> None:
+async def test_a_timer_that_fires_on_an_old_host_is_fenced(world: FakeCluster, /) -> None:
     clock = await clock_of(world)
     clock.timer(clock.tick, every=5)
     world.mini.cut("a")
@@ -147,7 +149,7 @@ class RunsAtOnce(Timers):
 
 
 def test_a_timer_beside_the_mailbox_is_found() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: FakeCluster) -> None:
         me: Any = world.a
         world.a.parts.timers = RunsAtOnce(me.context)
         clock = await clock_of(world)
@@ -157,10 +159,10 @@ def test_a_timer_beside_the_mailbox_is_found() -> None:
         assert clock.ticks == []
 
     with pytest.raises(AssertionError):
-        told(scenario)
+        run_on_fakes(scenario)
 
 
-async def test_bad_input(world: World, /) -> None:
+async def test_bad_input(world: FakeCluster, /) -> None:
     clock = await clock_of(world)
     bad: Any
     for bad in ({}, {"after": -1}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):

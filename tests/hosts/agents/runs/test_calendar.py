@@ -96,7 +96,7 @@ def test_cron_lines_follow_the_clocks_of_their_zone(line, now, due):
         (5, "../Berlin", "is not a time zone"),
     ],
 )
-def test_what_is_no_time_is_refused(every, tz, text):
+def test_an_invalid_calendar_time_is_refused(every, tz, text):
     with pytest.raises(quorate.UsageError, match=text):
         next_due_ms(every, tz, due_ms=0, now_ms=0)
 

@@ -43,7 +43,7 @@ class Edge(quorate.Agent):
         await asyncio.gather(quorate.step("late", late), quorate.step("bad", int, "x"))
 
 
-async def test_what_is_sent_comes_once_in_its_order_and_answers_have_their_type():
+async def test_messages_arrive_once_in_order_and_results_keep_their_type():
     async with one_on_b(Edge) as (cluster, edge):
         run = await cluster.hosts["a"].runs.start(edge.letters(3))
         for value, id_ in ((1, "z"), (9, "z"), (2, None), (3, "a")):
@@ -88,7 +88,7 @@ async def test_a_run_that_cannot_go_on_ends():
             await run
 
 
-async def test_who_waits_for_a_run_hears_that_the_own_host_stops():
+async def test_waiting_for_a_run_fails_when_the_own_host_stops():
     async with one_on_b(Edge) as (cluster, edge):
         run = await cluster.hosts["a"].runs.start(edge.letters(1))
         waits = (run, anext(run.watch()), anext(run.pieces()))

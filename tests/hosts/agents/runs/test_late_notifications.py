@@ -7,7 +7,7 @@ from tests.hosts.agents.runs.hosts import one_on_b, pause, set_clocks
 from tests.scenarios import run_scenario
 
 
-def test_who_gave_an_agent_away_begins_no_step_and_passes_no_fence():
+def test_the_former_host_of_an_agent_begins_no_step_and_passes_no_fence():
     fences, begun, go = [], [], asyncio.Event()
 
     class Walker(quorate.Agent):
@@ -56,7 +56,7 @@ async def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_bac
         assert len(tries) == 2
 
 
-async def test_a_sleep_lasts_as_said_when_the_clock_is_set_back():
+async def test_a_sleep_keeps_its_duration_when_the_clock_is_set_back():
     class Sleeper(quorate.Agent):
         @quorate.durable
         async def nap(self):

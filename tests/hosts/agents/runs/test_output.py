@@ -34,7 +34,7 @@ class Teller(quorate.Agent):
     ("second", "voices", "takes_back"),
     [("abcdefghij", 1, False), ("abXYZ", 1, True), ("ab", 1, True), ("abXYZ", 3, True)],
 )
-async def test_a_reader_ends_with_what_the_last_try_said(second, voices, takes_back):
+async def test_a_reader_ends_with_the_output_of_the_last_attempt(second, voices, takes_back):
     async with one_on_b(Teller) as (cluster, teller):
         call, read = teller.options(request_id="s").story("abcdefghij", second, voices), []
         async for piece in call:

@@ -68,7 +68,7 @@ async def test_a_run_gives_its_answer_on_every_host() -> None:
 
 
 @pytest.mark.parametrize("how", ["kill", "move"])
-async def test_what_ended_is_not_done_again(how: str) -> None:
+async def test_finished_work_is_not_repeated(how: str) -> None:
     async with writers() as (cluster, writer):
         a = cluster.hosts["a"]
         runs = [await a.runs.start(writer.report(f"tea{n}")) for n in range(5)]
@@ -86,7 +86,7 @@ async def test_what_ended_is_not_done_again(how: str) -> None:
             assert len([one async for one in run.watch()]) == 5
 
 
-async def test_what_is_sent_to_it_reaches_a_run_that_sleeps_for_days() -> None:
+async def test_a_message_reaches_a_run_that_sleeps_for_days() -> None:
     async with writers() as (cluster, writer):
         a, b = cluster.hosts["a"], cluster.hosts["b"]
         run = await a.runs.start(writer.approved())
@@ -168,7 +168,7 @@ async def test_a_changed_program_is_stopped_before_it_does_anything(
         assert await run == 1
 
 
-async def test_mistakes_are_told() -> None:
+async def test_misuse_of_runs_raises_a_descriptive_error() -> None:
     async with writers() as (cluster, writer):
         a = cluster.hosts["a"]
         with pytest.raises(UsageError, match="asks for step 'one' twice"):
@@ -181,7 +181,7 @@ async def test_mistakes_are_told() -> None:
             await a.runs.start(writer.twice(), request_id="a*b")
 
 
-async def test_who_does_not_wait_is_told_which_run_it_is() -> None:
+async def test_a_caller_that_stops_waiting_gets_the_id_of_the_run() -> None:
     async with writers() as (cluster, writer):
         a = cluster.hosts["a"]
         for proxy in (writer, a.agents.get("writer")):

@@ -42,7 +42,7 @@ async def test_a_step_waits_for_the_owners_of_its_state():
         assert [await run for run in runs] == [1] * 40
 
 
-async def test_what_else_is_unavailable_fails_the_step():
+async def test_other_unavailable_errors_fail_the_step():
     async with one_on_b(Reader) as (_, reader):
         with pytest.raises(quorate.NotCommitted, match="of something else"):
             await reader.work("refuse")

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, OutcomeUnknown
-from tests.hosts.agents.state.world import Agent, World
+from tests.hosts.agents.state.world import Agent, StateCluster
 
 
 async def write_both(agent: Agent, number: int) -> None:
@@ -58,7 +58,7 @@ async def fenced_leaves_nothing(agent: Agent) -> None:
     assert await shown(agent) == after(1)
 
 
-async def done_once(world: World) -> None:
+async def done_once(world: StateCluster) -> None:
     agent = await world.agent()
     await both(agent, 1)
     await agent.put("e", "newer than the turn that can be done again")

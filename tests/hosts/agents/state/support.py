@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.hosts.agents.state.keys import NAMESPACE
 from tests.hosts.agents.state.commit_support import both, shown
-from tests.hosts.agents.state.world import Agent, Place, World, until
+from tests.hosts.agents.state.world import Agent, Place, StateCluster, until
 
 
 def strong_keys(place: Place, agent: Agent) -> list[str]:
@@ -19,7 +19,7 @@ def alive(place: Place, agent: Agent) -> list[str]:
     return [key for key in keys if not replica.read(core.name, key).is_dead]
 
 
-async def filled(world: World) -> Agent:
+async def filled(world: StateCluster) -> Agent:
     agent = await world.agent()
     for number in range(3):
         await both(agent, number)
@@ -30,7 +30,7 @@ async def filled(world: World) -> Agent:
     return agent
 
 
-async def cleaned_everywhere(world: World) -> None:
+async def cleaned_everywhere(world: StateCluster) -> None:
     agent = await filled(world)
     neighbour = await filled(world)
     agent.state.close()

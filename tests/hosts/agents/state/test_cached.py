@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import UsageError
-from tests.hosts.agents.state.world import World
+from tests.hosts.agents.state.world import StateCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def test_a_value_is_computed_once_and_belongs_to_its_agent(world: World) -> None:
+async def test_a_value_is_computed_once_and_belongs_to_its_agent(world: StateCluster) -> None:
     agent, other = await world.agent(), await world.agent("b")
     computed: list[str] = []
 
@@ -34,7 +34,7 @@ async def test_a_value_is_computed_once_and_belongs_to_its_agent(world: World) -
     assert await there.state.cached("prices").get("k") == "value 3"
 
 
-async def test_a_value_goes_when_a_key_of_the_agent_changes(world: World) -> None:
+async def test_a_value_goes_when_a_key_of_the_agent_changes(world: StateCluster) -> None:
     agent = await world.agent()
     await agent.put("price", 10)
     cache: Any = agent.state.cached("totals")
@@ -49,7 +49,7 @@ async def test_a_value_goes_when_a_key_of_the_agent_changes(world: World) -> Non
     assert await cache.get_or_compute("t", total, depends_on=["price"]) == 24
 
 
-async def test_wrong_names_are_refused(world: World) -> None:
+async def test_wrong_names_are_refused(world: StateCluster) -> None:
     agent = await world.agent()
     for wrong in ("", "a/b", "a\nb", 7):
         with pytest.raises(UsageError):

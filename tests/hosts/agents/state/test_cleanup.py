@@ -10,16 +10,16 @@ from quorate.core.errors import NotCommitted
 from quorate.hosts.agents.state.cleanup import Cleanup
 from tests.hosts.agents.state.commit_support import both, shown
 from tests.hosts.agents.state.support import alive, cleaned_everywhere, filled, strong_keys
-from tests.hosts.agents.state.world import World, until
+from tests.hosts.agents.state.world import StateCluster, until
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-def test_a_dead_agents_keys_go_on_every_host(world: World) -> None:
+def test_a_dead_agents_keys_go_on_every_host(world: StateCluster) -> None:
     world.run(cleaned_everywhere(world))
 
 
-async def test_cleaning_twice_and_on_another_host_comes_to_the_same(world: World) -> None:
+async def test_cleaning_twice_and_on_another_host_comes_to_the_same(world: StateCluster) -> None:
     agent = await filled(world)
     scope = agent.progress.keys.scope
     agent.state.close()
@@ -33,8 +33,8 @@ async def test_cleaning_twice_and_on_another_host_comes_to_the_same(world: World
         await until(place, lambda p=place: not alive(p, agent) and not strong_keys(p, agent))
 
 
-async def test_what_cannot_be_cleaned_now_is_tried_again(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_a_failed_cleanup_is_retried(
+    world: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     agent = await filled(world)
     agent.state.close()
@@ -54,7 +54,7 @@ async def test_what_cannot_be_cleaned_now_is_tried_again(
     assert not alive(agent.place, agent)
 
 
-async def test_the_state_of_a_name_stays_when_a_life_ends(world: World) -> None:
+async def test_the_state_of_a_name_outlives_an_incarnation(world: StateCluster) -> None:
     place = world.place("a")
     name = world.name() + "/with/slashes and 100%"
     record = await place.start(name)
@@ -73,7 +73,7 @@ async def test_the_state_of_a_name_stays_when_a_life_ends(world: World) -> None:
     assert (await shown(next_life))["c"] == 20
 
 
-async def test_a_scope_in_use_is_not_cleaned(world: World) -> None:
+async def test_a_scope_in_use_is_not_cleaned(world: StateCluster) -> None:
     agent = await world.agent()
     await agent.put("k", 1)
     cleanup: Cleanup = agent.place.states.cleanup
@@ -82,7 +82,7 @@ async def test_a_scope_in_use_is_not_cleaned(world: World) -> None:
     assert await agent.state.get("k") == 1
 
 
-async def test_a_sweep_finds_what_nobody_cleaned(world: World) -> None:
+async def test_a_sweep_finds_what_nobody_cleaned(world: StateCluster) -> None:
     dead, living = await filled(world), await filled(world)
     kept = await world.place("a").open(await world.place("a").start(world.name()), keep_state=True)
     await both(kept, 1)

@@ -19,12 +19,12 @@ from tests.hosts.agents.state.commit_support import (
     shown,
     write_both,
 )
-from tests.hosts.agents.state.world import World, until
+from tests.hosts.agents.state.world import StateCluster, until
 
 pytestmark = pytest.mark.runner(fixture="world")
 
 
-async def test_a_mixed_turn_happens_in_both_planes(world: World) -> None:
+async def test_a_mixed_turn_happens_in_both_planes(world: StateCluster) -> None:
     agent = await world.agent()
     for number in (1, 2, 3):
         await both(agent, number)
@@ -38,14 +38,16 @@ async def test_a_mixed_turn_happens_in_both_planes(world: World) -> None:
     assert await shown(there) == after(1, 2, 3, 4)
 
 
-async def test_a_fenced_commit_leaves_nothing_local(world: World) -> None:
+async def test_a_fenced_commit_leaves_nothing_local(world: StateCluster) -> None:
     agent = await world.agent()
     await both(agent, 1)
     await world.place("b").take(agent.holder.record)
     await fenced_leaves_nothing(agent)
 
 
-async def test_what_a_crash_between_the_parts_left_is_done_in_the_next_place(world: World) -> None:
+async def test_the_next_host_completes_a_commit_that_a_crash_interrupted(
+    world: StateCluster,
+) -> None:
     for where in ("a", "b"):
         agent = await world.agent("a")
         await both(agent, 1)
@@ -62,7 +64,7 @@ async def test_what_a_crash_between_the_parts_left_is_done_in_the_next_place(wor
         assert await shown(there) == after(1, 2, 3)
 
 
-async def test_a_crash_before_the_strong_part_leaves_nothing(world: World) -> None:
+async def test_a_crash_before_the_strong_part_leaves_nothing(world: StateCluster) -> None:
     agent = await world.agent()
     await both(agent, 1)
     agent.fail_at("asked")
@@ -72,11 +74,11 @@ async def test_a_crash_before_the_strong_part_leaves_nothing(world: World) -> No
     assert await shown(await world.place("b").open(record)) == after(1)
 
 
-def test_what_was_done_again_is_not_done_once_more(world: World) -> None:
+def test_a_redone_turn_is_not_redone_again(world: StateCluster) -> None:
     world.run(done_once(world))
 
 
-async def test_turns_with_local_updates_are_counted(world: World) -> None:
+async def test_turns_with_local_updates_are_counted(world: StateCluster) -> None:
     agent = await world.agent()
     await agent.put("k", 1)
     await agent.put("k", 2, consistency="strong")
@@ -101,7 +103,9 @@ async def test_turns_with_local_updates_are_counted(world: World) -> None:
 
 
 @pytest.mark.parametrize("fate", ["happened", "lost", "late"])
-async def test_what_is_in_doubt_is_found_out_before_the_next_turn(world: World, fate: str) -> None:
+async def test_an_unknown_commit_is_resolved_before_the_next_turn(
+    world: StateCluster, fate: str
+) -> None:
     agent = await world.agent()
     await both(agent, 1)
     doubt = Doubt(agent, fate)
@@ -118,7 +122,7 @@ async def test_what_is_in_doubt_is_found_out_before_the_next_turn(world: World, 
     assert await shown(agent) == (after(1, 2, 3) if fate == "happened" else after(1, 3))
 
 
-async def test_a_turn_that_was_cut_short_in_its_commit_is_in_doubt(world: World) -> None:
+async def test_a_turn_that_was_cut_short_in_its_commit_is_in_doubt(world: StateCluster) -> None:
     agent = await world.agent()
     await both(agent, 1)
     gate = asyncio.Event()
@@ -145,7 +149,7 @@ async def test_a_turn_that_was_cut_short_in_its_commit_is_in_doubt(world: World)
     assert again.holder.epoch > agent.holder.epoch
 
 
-async def test_the_local_part_waits_for_a_host_that_may_act_again(world: World) -> None:
+async def test_the_local_part_waits_for_a_host_that_may_act_again(world: StateCluster) -> None:
     agent = await world.agent()
     await both(agent, 1)
 
@@ -165,7 +169,7 @@ async def test_the_local_part_waits_for_a_host_that_may_act_again(world: World) 
     assert await shown(await world.place("b").open(record)) == after(1, 2, 3)
 
 
-async def test_a_host_that_cannot_be_sure_writes_nothing_local(world: World) -> None:
+async def test_a_host_that_cannot_be_sure_writes_nothing_local(world: StateCluster) -> None:
     agent = await world.agent()
     await agent.put("k", 1)
     agent.holder.holds = False
@@ -176,7 +180,7 @@ async def test_a_host_that_cannot_be_sure_writes_nothing_local(world: World) -> 
 
 
 async def test_a_disk_that_takes_nothing_for_a_moment_delays_the_local_part(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     agent = await world.agent()
     await both(agent, 1)
@@ -205,7 +209,7 @@ def _refuse(updates: int, size_bytes: int) -> None:
     raise Overloaded("planted: full")
 
 
-async def test_marks_and_writes_are_one_commit(world: World) -> None:
+async def test_marks_and_writes_are_one_commit(world: StateCluster) -> None:
     place = world.place("a")
     if not place.lease:
         await place.hold()
@@ -224,7 +228,7 @@ async def test_marks_and_writes_are_one_commit(world: World) -> None:
     assert machine.reminders(record.name) == []
 
 
-async def test_the_redo_record_stays_small(world: World) -> None:
+async def test_the_redo_record_stays_small(world: StateCluster) -> None:
     agent = await world.agent()
     for number in range(1, 60):
         await both(agent, number)
@@ -232,7 +236,7 @@ async def test_the_redo_record_stays_small(world: World) -> None:
     assert await agent.state.pn_counter("c").value() == 590
 
 
-async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(world: World) -> None:
+async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(world: StateCluster) -> None:
     a, b = world.place("a"), world.place("b")
     agent = await a.open(await a.take((await world.agent("a")).holder.record))
     await both(agent, 1)
@@ -253,7 +257,7 @@ async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(world: World
     assert registers == (keys.turn(there.holder.epoch),), "the former ones went with the turn"
 
 
-async def test_nothing_is_written_over_a_doubt_that_cannot_be_ended(world: World) -> None:
+async def test_nothing_is_written_over_a_doubt_that_cannot_be_ended(world: StateCluster) -> None:
     agent = await world.agent()
     await both(agent, 1)
     Doubt(agent, "happened")

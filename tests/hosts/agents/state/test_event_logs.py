@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.events.event import VersionConflict
 from quorate.core.errors import InvariantBroken, UsageError
-from tests.hosts.agents.state.world import Agent, World
+from tests.hosts.agents.state.world import Agent, StateCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 
@@ -17,7 +17,7 @@ async def numbers(agent: Agent, name: str = "log", **options: Any) -> list[Any]:
     return [event.value for event in await agent.state.events(name).read(**options)]
 
 
-async def test_events_come_with_their_turn(world: World) -> None:
+async def test_events_come_with_their_turn(world: StateCluster) -> None:
     agent = await world.agent()
     log = agent.state.events("log")
     async with agent.turn():
@@ -38,7 +38,7 @@ async def test_events_come_with_their_turn(world: World) -> None:
     assert await agent.state.keys() == []
 
 
-async def test_strong_events_have_dense_versions(world: World) -> None:
+async def test_strong_events_have_dense_versions(world: StateCluster) -> None:
     agent = await world.agent(consistency="strong")
     log = agent.state.events("log")
     async with agent.turn():
@@ -60,7 +60,7 @@ async def test_strong_events_have_dense_versions(world: World) -> None:
         assert (await there.state.events("log").append("d")).version == 4
 
 
-async def test_each_place_goes_on_with_the_log(world: World) -> None:
+async def test_each_place_goes_on_with_the_log(world: StateCluster) -> None:
     agent = await world.agent()
     expected: list[Any] = []
     for host_id in ("b", "c", "a", "b"):
@@ -78,7 +78,7 @@ async def test_each_place_goes_on_with_the_log(world: World) -> None:
         assert await numbers(agent) == expected
 
 
-async def test_an_event_id_is_appended_once(world: World) -> None:
+async def test_an_event_id_is_appended_once(world: StateCluster) -> None:
     agent = await world.agent()
     for _ in range(2):
         async with agent.turn():
@@ -92,7 +92,7 @@ async def test_an_event_id_is_appended_once(world: World) -> None:
     assert await numbers(there) == ["x"]
 
 
-async def test_a_state_is_rebuilt_from_a_log(world: World) -> None:
+async def test_a_state_is_rebuilt_from_a_log(world: StateCluster) -> None:
     agent = await world.agent()
     log = agent.state.events("log", snapshot_every=10)
 
@@ -112,7 +112,9 @@ async def test_a_state_is_rebuilt_from_a_log(world: World) -> None:
     assert log.statistics()["folded_total"] - folded < 25  # type: ignore[operator]
 
 
-async def test_events_of_a_turn_in_both_planes_survive_a_crash_between_them(world: World) -> None:
+async def test_events_of_a_turn_in_both_planes_survive_a_crash_between_them(
+    world: StateCluster,
+) -> None:
     agent = await world.agent()
     async with agent.turn():
         await agent.state.events("log").append(1)
@@ -126,7 +128,7 @@ async def test_events_of_a_turn_in_both_planes_survive_a_crash_between_them(worl
     assert await numbers(there) == [1, 2, "strong"]
 
 
-async def test_a_log_is_watched(world: World) -> None:
+async def test_a_log_is_watched(world: StateCluster) -> None:
     agent = await world.agent()
     log = agent.state.events("log")
     seen: list[Any] = []
@@ -143,7 +145,7 @@ async def test_a_log_is_watched(world: World) -> None:
     assert seen == [0, 1, 2]
 
 
-async def test_names_of_logs_are_looked_at(world: World) -> None:
+async def test_names_of_logs_are_looked_at(world: StateCluster) -> None:
     agent = await world.agent()
     for wrong in ("", "~log", "a\0b", "x" * 200):
         with pytest.raises(UsageError):

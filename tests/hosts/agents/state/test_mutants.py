@@ -23,7 +23,7 @@ from tests.hosts.agents.state.commit_support import (
 )
 from tests.hosts.agents.state.recovery_support import counted_once, reached_one_other
 from tests.hosts.agents.state.support import cleaned_everywhere
-from tests.hosts.agents.state.world import World
+from tests.hosts.agents.state.world import StateCluster
 from tests.scenarios import run_scenario
 
 
@@ -33,7 +33,7 @@ def fails(scenario: Coroutine[Any, Any, Any], run: Any) -> None:
 
 
 def test_the_local_part_is_done_though_the_strong_one_is_refused(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = Committer._commit_strong  # pyright: ignore[reportPrivateUsage]
 
@@ -52,7 +52,9 @@ def test_the_local_part_is_done_though_the_strong_one_is_refused(
     fails(scenario(), world.run)
 
 
-def test_what_was_done_again_is_done_twice(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_turn_that_is_redone_twice_is_detected(
+    world: StateCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     real = CommitResolver.redo
 
     async def again(self: Any, until: float) -> None:
@@ -71,7 +73,7 @@ def test_the_barrier_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     fails(reached_one_other(), run_scenario)
 
 
-def test_a_doubt_is_forgotten(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_doubt_is_forgotten(world: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def forget(self: Any, until: float) -> None:
         self._progress.unknown = False
 
@@ -103,7 +105,7 @@ def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch)
     fails(counted_once(), run_scenario)
 
 
-def test_nothing_is_counted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_counted(world: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(progress: Any, buffer: Any) -> StateUsage:
         return StateUsage(0, 0, {})
 
@@ -121,7 +123,9 @@ def test_nothing_is_counted(world: World, monkeypatch: pytest.MonkeyPatch) -> No
     fails(scenario(), world.run)
 
 
-def test_only_the_strong_keys_are_cleaned(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_strong_keys_are_cleaned(
+    world: StateCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def nothing(self: Any, core: Any, scope: str) -> None:
         return None
 

@@ -34,13 +34,15 @@ from quorate.hosts.agents.state.memory import AgentMemory
 
 
 @given(st.integers(0, 1 << 62))
-def test_a_life_is_told_from_its_scope(life: int) -> None:
+def test_an_incarnation_is_parsed_from_its_scope(life: int) -> None:
     scope = scope_of("any", life, kept=False)
     assert scope == base36(life) and life_of(scope) == life and "/" not in scope
 
 
 @given(st.text(min_size=1), st.text(min_size=1))
-def test_the_scopes_of_names_are_apart_and_belong_to_no_life(one: str, other: str) -> None:
+def test_the_scopes_of_names_are_separate_and_belong_to_no_incarnation(
+    one: str, other: str
+) -> None:
     mine, theirs = scope_of(one, 1, kept=True), scope_of(other, 1, kept=True)
     assert (mine == theirs) == (one == other)
     assert "/" not in mine and life_of(mine) is None
@@ -54,7 +56,7 @@ def test_all_keys_of_an_agent_live_together(one: str, other: str) -> None:
     assert point("carts", b"a/1") != point("carts", b"a/2"), "in other stores each key by itself"
 
 
-def test_a_life_is_left_only_if_it_began_before_the_look_and_is_over() -> None:
+def test_state_is_orphaned_only_if_its_incarnation_predates_the_scan_and_has_ended() -> None:
     alive = {5, 900}
     assert is_left(base36(4), 100, alive)
     assert not is_left(base36(5), 100, alive) and not is_left(base36(101), 100, alive)
@@ -69,7 +71,7 @@ def test_a_mark_is_read_back_and_anything_else_is_no_turn() -> None:
     assert turn_mark(codec.dumps([1, 2, 3, 4, 5, "of a later version"])).place == (1, 2)
 
 
-def test_what_is_to_be_done_again_is_read_back_or_refused() -> None:
+def test_a_redo_record_is_read_back_or_refused() -> None:
     delta = crdts.new("or_set").operate("add", ["x"], 5, 1, 1)
     redo = Redo(TurnMark(1, 2), "a", [Put("k", b"\1"), Put("gone", None)], [])
     redo = redo._replace(deltas=[Joined("s", delta.wire(), 9)])
@@ -139,7 +141,7 @@ def test_an_operation_that_cannot_be_done_leaves_the_draft_as_it_was() -> None:
     assert counter.ops == []
 
 
-def test_what_memory_took_is_given_back_in_the_right_order() -> None:
+def test_memory_changes_are_rolled_back_in_the_right_order() -> None:
     undo: list[Any] = []
     memory = AgentMemory(lambda: undo)
     memory.put("kept", 1)

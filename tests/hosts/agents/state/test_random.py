@@ -12,7 +12,7 @@ import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, OutcomeUnknown
 from tests.hosts.agents.state.commit_support import Doubt
-from tests.hosts.agents.state.world import Agent, World
+from tests.hosts.agents.state.world import Agent, StateCluster
 
 KEYS = ("k1", "k2", "k3")
 
@@ -118,7 +118,7 @@ async def one_turn(
     return (after if committed else model), died
 
 
-async def elsewhere(agent: Agent, world: World, rng: random.Random) -> Agent:
+async def elsewhere(agent: Agent, world: StateCluster, rng: random.Random) -> Agent:
     """Passivate and reactivate the agent, or bind it to another host."""
     agent.state.close()
     if rng.random() < 0.3:
@@ -138,7 +138,9 @@ async def elsewhere(agent: Agent, world: World, rng: random.Random) -> Agent:
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.runner(fixture="world")
-async def test_turns_at_random_are_what_a_dictionary_would_hold(world: World, seed: int) -> None:
+async def test_turns_at_random_are_what_a_dictionary_would_hold(
+    world: StateCluster, seed: int
+) -> None:
     rng = random.Random(seed)
     agent, model = await world.agent(rng.choice("abc")), Model()
     for number in range(1, 60):

@@ -26,7 +26,7 @@ def add(town: Town, elements: list[str]) -> None:
         town["a"].replica.operate(STORE, f"{SCOPE}/tags", "or_set", "add", [element])
 
 
-def told(town: Town) -> list[int]:
+def transfer_pages(town: Town) -> list[int]:
     """Ask host a for what host b lacks, and join it there: the bytes of each page."""
     a, b = town["a"].replica, town["b"].replica
     after: str | None = ""
@@ -41,14 +41,14 @@ def told(town: Town) -> list[int]:
     return sizes
 
 
-def test_a_large_set_is_told_in_pages_and_only_what_is_new() -> None:
+def test_a_large_set_is_sent_in_pages_of_only_new_elements() -> None:
     town = Town("a", "b", definitions=(StoreDef(STORE),))
     town.pass_time(0.1)
     town.part("a", "b")
     add(town, ELEMENTS)
     town["a"].put(f"{SCOPE}/zero", 0, store=STORE)
     town.pass_time(0.1)
-    sizes = told(town)
+    sizes = transfer_pages(town)
     assert len(sizes) > 4 and max(sizes) < 2_600
     assert set(town["b"].get(f"{SCOPE}/tags", STORE)) == {*ELEMENTS}
     assert town["b"].get(f"{SCOPE}/zero", STORE) == 0
@@ -57,6 +57,6 @@ def test_a_large_set_is_told_in_pages_and_only_what_is_new() -> None:
     town.part("a", "b")
     add(town, ["the last one"])
     town.pass_time(0.1)
-    sizes = told(town)
+    sizes = transfer_pages(town)
     assert len(sizes) == 1 and sizes[0] < 400
     assert "the last one" in town["b"].get(f"{SCOPE}/tags", STORE)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from quorate.core.errors import LimitExceeded, NoQuorum, Refused, UsageError, WrongType
-from tests.hosts.agents.state.world import World
+from tests.hosts.agents.state.world import StateCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 
@@ -19,7 +19,7 @@ class Point:
     y: int
 
 
-async def test_a_turn_is_committed_and_read_afterwards(world: World) -> None:
+async def test_a_turn_is_committed_and_read_afterwards(world: StateCluster) -> None:
     agent = await world.agent()
     async with agent.turn() as turn:
         receipt = await agent.state.put("k", {"n": 1})
@@ -30,7 +30,7 @@ async def test_a_turn_is_committed_and_read_afterwards(world: World) -> None:
     assert await agent.state.get("k") == {"n": 1}
 
 
-async def test_a_strong_turn_is_one_commit_of_the_group(world: World) -> None:
+async def test_a_strong_turn_is_one_commit_of_the_group(world: StateCluster) -> None:
     agent = await world.agent(consistency="strong")
     before = world.place("a").host.group.machine.revision
     receipt = await agent.put("k", 1)
@@ -42,7 +42,7 @@ async def test_a_strong_turn_is_one_commit_of_the_group(world: World) -> None:
     assert entry.version is not None and entry.version.seq == 1
 
 
-async def test_a_turn_reads_its_own_writes_at_every_level(world: World) -> None:
+async def test_a_turn_reads_its_own_writes_at_every_level(world: StateCluster) -> None:
     agent = await world.agent()
     state = agent.state
     async with agent.turn():
@@ -69,7 +69,7 @@ async def test_a_turn_reads_its_own_writes_at_every_level(world: World) -> None:
     assert await state.get("s") is None and await state.get("e") == 2
 
 
-async def test_a_rolled_back_turn_leaves_nothing(world: World) -> None:
+async def test_a_rolled_back_turn_leaves_nothing(world: StateCluster) -> None:
     agent = await world.agent()
     state = agent.state
     await agent.put("k", "old")
@@ -93,7 +93,7 @@ async def test_a_rolled_back_turn_leaves_nothing(world: World) -> None:
     assert world.place("a").plane.replica.statistics()["written"] == written
 
 
-def test_there_is_no_writing_outside_of_a_turn(world: World) -> None:
+def test_there_is_no_writing_outside_of_a_turn(world: StateCluster) -> None:
     async def scenario() -> None:
         agent, other = await world.agent(), await world.agent()
         state = agent.state
@@ -132,7 +132,7 @@ def test_there_is_no_writing_outside_of_a_turn(world: World) -> None:
     world.run(scenario())
 
 
-async def test_the_level_comes_from_the_call_the_caller_or_the_class(world: World) -> None:
+async def test_the_level_comes_from_the_call_the_caller_or_the_class(world: StateCluster) -> None:
     agent = await world.agent(consistency="session")
     async with agent.turn() as turn:
         await agent.state.put("k", 1)
@@ -152,7 +152,7 @@ async def test_the_level_comes_from_the_call_the_caller_or_the_class(world: Worl
     assert receipt.asked == "strong" and receipt.level == "session" and receipt.index
 
 
-async def test_wrong_types_and_wrong_words_are_refused_when_called(world: World) -> None:
+async def test_wrong_types_and_wrong_words_are_refused_when_called(world: StateCluster) -> None:
     agent = await world.agent()
     state = agent.state
     await agent.put("plain", 1)
@@ -196,7 +196,7 @@ async def test_wrong_types_and_wrong_words_are_refused_when_called(world: World)
     assert await state.keys() == ["count", "new", "other", "plain", "strong"]
 
 
-async def test_cas_compares_what_the_group_has(world: World) -> None:
+async def test_cas_compares_what_the_group_has(world: StateCluster) -> None:
     agent = await world.agent()
     async with agent.turn():
         await agent.state.cas("k", 1, version=0)
@@ -212,7 +212,7 @@ async def test_cas_compares_what_the_group_has(world: World) -> None:
     assert await agent.state.get("k") == 3
 
 
-async def test_an_agent_keeps_no_more_than_it_may(world: World) -> None:
+async def test_an_agent_keeps_no_more_than_it_may(world: StateCluster) -> None:
     agent = await world.agent(bytes_max=2000)
     await agent.put("a", b"x" * 800)
     await agent.put("b", b"x" * 800, consistency="strong")
@@ -235,7 +235,7 @@ async def test_an_agent_keeps_no_more_than_it_may(world: World) -> None:
         await again.put("e", b"x" * 800)
 
 
-async def test_what_crdts_take_is_counted_again_before_a_turn_is_refused(world: World) -> None:
+async def test_crdt_usage_is_recounted_before_a_turn_is_refused(world: StateCluster) -> None:
     agent = await world.agent(bytes_max=3000)
     for _ in range(200):  # 200 increments are charged far more than the counter takes
         async with agent.turn():
@@ -243,7 +243,7 @@ async def test_what_crdts_take_is_counted_again_before_a_turn_is_refused(world: 
     assert agent.progress.usage.total < 3000
 
 
-async def test_one_turn_has_its_own_limits(world: World) -> None:
+async def test_one_turn_has_its_own_limits(world: StateCluster) -> None:
     agent = await world.agent()
     async with agent.turn():
         with pytest.raises(LimitExceeded, match="one turn writes"):
@@ -256,7 +256,7 @@ async def test_one_turn_has_its_own_limits(world: World) -> None:
     assert len(await agent.state.keys()) == 120
 
 
-async def test_a_degraded_activation_writes_nothing_strong(world: World) -> None:
+async def test_a_degraded_activation_writes_nothing_strong(world: StateCluster) -> None:
     place = world.place("a")
     agent = await place.open(await place.start(world.name()), degraded=True)
     async with agent.turn():
@@ -270,7 +270,7 @@ async def test_a_degraded_activation_writes_nothing_strong(world: World) -> None
     assert (await agent.state.get_entry("k")).degraded
 
 
-async def test_layers_say_how_a_turn_is_acknowledged(world: World) -> None:
+async def test_layers_say_how_a_turn_is_acknowledged(world: StateCluster) -> None:
     agent = await world.agent()
     async with agent.turn() as turn:
         await agent.state.shared.put("k", 1)
@@ -286,7 +286,7 @@ async def test_layers_say_how_a_turn_is_acknowledged(world: World) -> None:
     assert await agent.state.get("k") == 2 and await agent.state.get("j") == 3
 
 
-async def test_a_session_sees_the_turn_everywhere(world: World) -> None:
+async def test_a_session_sees_the_turn_everywhere(world: StateCluster) -> None:
     agent = await world.agent()
     async with world.place("a").host.session() as session:
         receipt = await agent.put("k", 1, session=session)
@@ -300,7 +300,7 @@ async def test_a_session_sees_the_turn_everywhere(world: World) -> None:
     assert token == session.token
 
 
-async def test_a_value_comes_back_as_its_type(world: World) -> None:
+async def test_a_value_comes_back_as_its_type(world: StateCluster) -> None:
     agent = await world.agent()
     async with agent.turn():
         await agent.state.put("at", Point(1, 2))

@@ -165,7 +165,7 @@ class Agent:
         self.committer.on_step = lambda step: None
 
 
-class World:
+class StateCluster:
     """A running cluster and its event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, cluster: Cluster) -> None:
