@@ -56,7 +56,7 @@ def _trace(call: Callable[[Any], Any]) -> set[tuple[str, ...]]:
         while frame.f_code is not _trace.__code__:
             seen.update((method, frame.f_code.co_name, name) for name in frame.f_locals)
             frame = frame.f_back
-        return asyncio.Future(loop=loop)  # it also stands in for a handle and a task
+        return asyncio.Future[None](loop=loop)  # it also stands in for a handle and a task
 
     methods = ("call_soon", "call_later", "call_at", "create_future", "create_task")
     attributes = vars(loop)

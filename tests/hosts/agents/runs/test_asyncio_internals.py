@@ -1,0 +1,48 @@
+"""Runs are refused on an interpreter whose asyncio differs from what the replay assumes."""
+
+import asyncio
+
+import pytest
+import uvloop
+
+import quorate
+from quorate.hosts.agents.runs.replay import asyncio_internals
+from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
+from tests.hosts.agents.runs.hosts import one_on_b
+
+
+class Plain(quorate.Agent):
+    @quorate.durable
+    async def answer(self):
+        return 42
+
+
+@pytest.fixture(autouse=True)
+def unchecked():
+    check_asyncio.cache_clear()
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_the_check_passes_and_restores_the_loop(run):
+    async def main():
+        attributes = vars(asyncio.get_running_loop())
+        before = dict(attributes)
+        check_asyncio()
+        assert attributes == before and len(asyncio.all_tasks()) == 1
+        await asyncio.sleep(0)  # an expired timeout that was left behind would cancel this
+
+    run(main())
+
+
+@pytest.mark.parametrize("name", ["SLEEP", "WAIT", "AS_COMPLETED", "FUTURES", "GATHERED"])
+async def test_a_changed_name_is_detected(name, monkeypatch):
+    monkeypatch.setattr(asyncio_internals, name, "renamed")
+    with pytest.raises(quorate.UsageError, match="cannot be replayed on Python"):
+        check_asyncio()
+
+
+async def test_a_new_run_fails_with_the_reason(monkeypatch):
+    monkeypatch.setattr(asyncio_internals, "WAIT", "renamed")
+    async with one_on_b(Plain) as (_, agent):
+        with pytest.raises(quorate.UsageError, match=r"implementation of asyncio\.wait:"):
+            await agent.answer()
