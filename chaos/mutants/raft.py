@@ -236,12 +236,15 @@ class CommitsAlone(Leadership):
 class ForgetsTheVote(Elections):
     """A host grants its vote to every candidate of a term."""
 
+    def on_pre_vote(self, peer: str, message: Message) -> None:
+        pre_votes = self._pre_votes
+        super().on_pre_vote(peer, message)
+        self._pre_votes = pre_votes  # if it withdrew, a term would rarely have two candidates
+
     def on_vote(self, peer: str, message: Message) -> None:
         again = message["term"] == self._node.term and self._node.role != LEADER
         if again and self._is_up_to_date(message):
-            self._node.outbox.post(
-                peer, {"type": "vote_reply", "term": self._node.term, "ok": True}
-            )
+            self._answer(peer, {"type": "vote_reply", "ok": True})
             return
         super().on_vote(peer, message)
 
