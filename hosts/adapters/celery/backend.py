@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -24,13 +23,11 @@ from kombu.utils.functional import LRUCache
 
 import quorate
 from quorate import Else, If, Then, exists, finish_job, get, put, revision
-from quorate.hosts.adapters.celery.link import Link, insist, link_to, open_link, with_token
+from quorate.hosts.adapters.celery.link import Link, insist, link_to, log, open_link, with_token
 from quorate.hosts.adapters.celery.options import backend_address
 from quorate.hosts.adapters.celery.private_api import BackendBase, LazyList
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, job_ids
 from quorate.hosts.adapters.rows import TTL_S_MIN, TXN_WRITES_MAX, transactions
-
-log = logging.getLogger("quorate.celery")
 
 TASK_ID_BYTES_MAX: Final = 255
 INTERVAL_S: Final = 0.5

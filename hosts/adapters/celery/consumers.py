@@ -7,7 +7,6 @@ Invariant: a job is completed only by an acknowledgement or a final rejection. U
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import selectors
 import socket
@@ -20,10 +19,8 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import quorate
-from quorate.hosts.adapters.celery.link import Address, Link, insist, link_to
+from quorate.hosts.adapters.celery.link import Address, Link, insist, link_to, log
 from quorate.hosts.queues import holding  # tidy-ok: a broker needs more than Queue offers
-
-log = logging.getLogger("quorate.celery")
 
 PREFETCH_JOBS_MAX: Final = 1024
 RESIZE_S: Final = 1.0

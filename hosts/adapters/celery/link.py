@@ -36,6 +36,10 @@ NUMBERS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0, "tries": 10.0}
 FAILOVER: Final = re.compile(r";\s*(?=\w+://)")
 """Separates URLs in Celery's failover syntax. kombu splits those of a broker itself."""
 NAME_BYTES_MAX: Final = 128
+FINISHED_TTL_S: Final = 600.0
+"""How long a finished job is kept, so that a repeated publish does not add it again."""
+RETRY_DELAY_S: Final = 0.1
+RETRY_DELAY_MAX_S: Final = 5.0
 RETRY: Final = quorate.Retry(100_000, delay=0.05, delay_max=0.1)
 """The timeout ends the retries. The delay is short, so that tasks resume soon after an election."""
 BATCH_S: Final = 0.05
@@ -154,11 +158,13 @@ class Link:
         """False in a forked child, which must leave its parent's connection and jobs alone."""
         return not self._bridge.forked
 
-    def queue(self, name: str, **options: Any) -> quorate.Queue[Any]:
-        """Return the handle of a queue of this namespace. `options` apply at the first call."""
+    def queue(self, name: str) -> quorate.Queue[Any]:
+        """Return the handle of a queue of this namespace."""
         if name not in self._queues:
             full_name = fitted(f"{self.address.namespace}.{name}")
-            self._queues[name] = self.client.queue(full_name, **options)
+            tries = max(1, int(self.address.tries))
+            retry = quorate.Retry(tries, delay=RETRY_DELAY_S, delay_max=RETRY_DELAY_MAX_S)
+            self._queues[name] = self.client.queue(full_name, retry=retry, ttl=FINISHED_TTL_S)
         return self._queues[name]
 
     def watch(self, keys: list[str], after: int | None = None) -> quorate.Watch:

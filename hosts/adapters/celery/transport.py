@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 import math
 import re
 import secrets
@@ -47,19 +46,14 @@ from quorate.hosts.adapters.celery.link import (
     fitted,
     insist,
     link_to,
+    log,
     open_link,
     with_token,
 )
 from quorate.hosts.adapters.celery.options import broker_address
 from quorate.hosts.queues import holding  # tidy-ok: a broker needs more than Queue offers
 
-log = logging.getLogger("quorate.celery")
-
-FINISHED_TTL_S: Final = 600.0
-"""How long a finished job is kept, so that a repeated publish does not add it again."""
 BROADCAST_TTL_S: Final = 60.0
-RETRY_DELAY_S: Final = 0.1
-RETRY_DELAY_MAX_S: Final = 5.0
 DELAY_MAX_S: Final = 365 * 86400.0
 ID_PROPERTY: Final = "quorate_id"
 JOB_PROPERTY: Final = "quorate_job"
@@ -128,11 +122,6 @@ class Channel(virtual.Channel):
     def _call(self, attempt: Callable[[], Awaitable[Any]]) -> Any:
         return insist(partial(self._link.call, attempt), _retries_max())
 
-    def _queue(self, name: str) -> quorate.Queue[Any]:
-        tries = max(1, int(self._address.tries))
-        retry = quorate.Retry(tries, delay=RETRY_DELAY_S, delay_max=RETRY_DELAY_MAX_S)
-        return self._link.queue(name, retry=retry, ttl=FINISHED_TTL_S)
-
     def _topic(self, exchange: str) -> quorate.Topic[Any]:
         name = fitted(f"{self._address.namespace}.{_word(exchange)}")
         return self._link.client.topic(name, ttl=BROADCAST_TTL_S)
@@ -171,12 +160,12 @@ class Channel(virtual.Channel):
                 raise quorate.ConfigError(f"rename {queue!r}: namespace {namespace!r} has {name!r}")
 
     def _depth(self, queue: str) -> int:
-        return self._call(self._queue(queue).describe)["depth"]
+        return self._call(self._link.queue(queue).describe)["depth"]
 
     def queue_purge(self, queue: str, **_: Any) -> int:
         if queue in self.connection.subscriptions:
             return 0
-        return self._link.call(self._queue(queue).purge)
+        return self._link.call(self._link.queue(queue).purge)
 
     def _is_temporary(self, queue: str, exchange: dict[str, Any]) -> bool:
         ends, is_durable = self._declared.get(queue, (False, True))
@@ -227,7 +216,7 @@ class Channel(virtual.Channel):
         else:
             for key in self._bindings(self._address.namespace, queue):
                 link.call(partial(link.kv.delete, key))
-            link.call(self._queue(queue).delete)
+            link.call(link.queue(queue).delete)
         self._declared.pop(queue, None)
         self.state.queue_bindings_delete(queue)
 
@@ -255,7 +244,7 @@ class Channel(virtual.Channel):
         async def publish() -> None:
             queues = await self._route(exchange, routing_key) if exchange else {routing_key}
             refusals: list[quorate.QuorateError] = []
-            for queue in map(self._queue, queues):
+            for queue in map(link.queue, queues):
                 put = partial(queue.put, value, priority=priority, delay=delay_s, request_id=id_)
                 try:
                     await (link.persist(put) if len(queues) > 1 else put())
@@ -325,7 +314,7 @@ class Channel(virtual.Channel):
             self._subscribed[consumer_tag] = subscription
             link.soon(subscription.start, inbox, consumer_tag, is_bound)
         else:
-            consumer = JobConsumer(link, self._queue(queue), inbox, consumer_tag, self._capacity)
+            consumer = JobConsumer(link, link.queue(queue), inbox, consumer_tag, self._capacity)
             self._jobs[consumer_tag] = consumer
             link.soon(consumer.start, self._prefetch)
 
@@ -377,7 +366,7 @@ class Channel(virtual.Channel):
         return len(self._unacknowledged) <= self._batch_size and self._is_inbox_empty()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
-        link, jobs = self._link, self._queue(queue)
+        link, jobs = self._link, self._link.queue(queue)
         ttl_s = self._address.ttl
 
         async def hold(job: quorate.Job[Any], verdict: asyncio.Future[Verdict]) -> None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import wraps
 from itertools import count
-from typing import Any, Final, cast
+from types import CoroutineType
+from typing import Any, Final, ParamSpec, TypeVar, cast
 from zlib import crc32
 
 from langchain_core.runnables import RunnableConfig
@@ -45,6 +47,26 @@ KEEP_CHECKPOINTS: Final = 100
 SWEEP_EVERY_CHECKPOINTS: Final = 50
 STRING_VERSION: Final = re.compile(r"\d{32}")
 """Starts a channel version of LangGraph's own savers. Only this counter decides the order."""
+
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _both_forms(
+    method: Callable[P, CoroutineType[Any, Any, T]],
+) -> tuple[Callable[P, T], Callable[P, CoroutineType[Any, Any, T]]]:
+    """Return the blocking and the async form of a method. LangGraph inspects their signatures."""
+
+    @wraps(method)
+    def blocking(*args: P.args, **kwargs: P.kwargs) -> T:
+        return cast(Any, args[0])._keys.block(method(*args, **kwargs))
+
+    @wraps(method)
+    async def awaitable(*args: P.args, **kwargs: P.kwargs) -> T:
+        return await cast(Any, args[0])._keys.run(method(*args, **kwargs))
+
+    return blocking, awaitable
 
 
 class QuorateSaver(BaseCheckpointSaver[int]):
@@ -89,19 +111,12 @@ class QuorateSaver(BaseCheckpointSaver[int]):
 
     # --- reads ------------------------------------------------------------------------------------
 
-    def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+    async def _get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Return the checkpoint that `config` names, or the thread's latest, or None.
 
         Raises:
             NotFound: `keep` or `prune` has deleted the named checkpoint.
         """
-        return self._keys.block(self._get(config))
-
-    async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """The async form of `get_tuple`."""
-        return await self._keys.run(self._get(config))
-
-    async def _get(self, config: RunnableConfig) -> CheckpointTuple | None:
         thread, ns, checkpoint_id = _address(config)
         if await self._has_expired(thread_prefix(thread)):
             return None
@@ -115,6 +130,8 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                 self._checkpoints.remember(group.prefix, group.visible)
                 return found
         raise NotCommitted(f"thread {thread!r:.60} kept changing while it was read: raise keep=")
+
+    get_tuple, aget_tuple = _both_forms(_get_tuple)
 
     async def _was_deleted(self, config: RunnableConfig, checkpoint_id: str) -> bool:
         """Return whether retention explains why a checkpoint is missing."""
@@ -246,7 +263,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                 return
             yield result
 
-    def get_delta_channel_history(
+    async def _get_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
     ) -> Mapping[str, DeltaChannelHistory]:
         """Return the last snapshot of each delta channel, and the writes since then.
@@ -254,17 +271,6 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         Raises:
             NotFound: The checkpoint or an ancestor that it needs has been deleted.
         """
-        return self._keys.block(self._history(config, channels))
-
-    async def aget_delta_channel_history(
-        self, *, config: RunnableConfig, channels: Sequence[str]
-    ) -> Mapping[str, DeltaChannelHistory]:
-        """The async form of `get_delta_channel_history`."""
-        return await self._keys.run(self._history(config, channels))
-
-    async def _history(
-        self, config: RunnableConfig, channels: Sequence[str]
-    ) -> dict[str, DeltaChannelHistory]:
         thread, ns, checkpoint_id = _address(config)
         found: dict[str, DeltaChannelHistory] = {channel: {"writes": []} for channel in channels}
         target = await self._find(thread, ns, checkpoint_id)
@@ -297,9 +303,11 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             history["writes"].reverse()
         return found
 
+    get_delta_channel_history, aget_delta_channel_history = _both_forms(_get_delta_channel_history)
+
     # --- writes -----------------------------------------------------------------------------------
 
-    def put(
+    async def _put(
         self,
         config: RunnableConfig,
         checkpoint: Checkpoint,
@@ -311,25 +319,6 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         Raises:
             NotFound: The checkpoint needs its parent for a delta channel, and that was deleted.
         """
-        return self._keys.block(self._put(config, checkpoint, metadata, new_versions))
-
-    async def aput(
-        self,
-        config: RunnableConfig,
-        checkpoint: Checkpoint,
-        metadata: CheckpointMetadata,
-        new_versions: ChannelVersions,
-    ) -> RunnableConfig:
-        """The async form of `put`."""
-        return await self._keys.run(self._put(config, checkpoint, metadata, new_versions))
-
-    async def _put(
-        self,
-        config: RunnableConfig,
-        checkpoint: Checkpoint,
-        metadata: CheckpointMetadata,
-        new_versions: ChannelVersions,
-    ) -> RunnableConfig:
         thread, ns, parent_id = _address(config)
         parent = await self._checkpoints.parent(thread, ns, parent_id) if parent_id else None
         dumps = self.serde.dumps_typed
@@ -358,6 +347,8 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             await self._maintain(checkpoint["id"], stored)
         return _config(thread, ns, checkpoint["id"])
 
+    put, aput = _both_forms(_put)
+
     async def _maintain(self, checkpoint_id: str, stored: Stored) -> None:
         if (keep := self._keep) is not None:
             excess, batch = stored["depth"] + 1 - keep, max(1, keep // 2)
@@ -371,7 +362,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         if shared.ttl is not None and next(shared.written) % SWEEP_EVERY_CHECKPOINTS == 0:
             _, shared.swept_to = await retention.sweep(self._keys, shared.swept_to)
 
-    def put_writes(
+    async def _put_writes(
         self,
         config: RunnableConfig,
         writes: Sequence[tuple[str, Any]],
@@ -379,25 +370,10 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         task_path: str = "",
     ) -> None:
         """Store a task's writes atomically, as pending writes of the checkpoint in `config`."""
-        self._keys.block(self._put_writes(config, writes, task_id, task_path))
-
-    async def aput_writes(
-        self,
-        config: RunnableConfig,
-        writes: Sequence[tuple[str, Any]],
-        task_id: str,
-        task_path: str = "",
-    ) -> None:
-        """The async form of `put_writes`."""
-        await self._keys.run(self._put_writes(config, writes, task_id, task_path))
-
-    async def _put_writes(
-        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
-    ) -> None:
         thread, ns, checkpoint_id = _address(config)
         dumps = self.serde.dumps_typed
         rows = [
-            (path, task, WRITES_IDX_MAP.get(channel, index), channel, *dumps(value))
+            (task_path, task_id, WRITES_IDX_MAP.get(channel, index), channel, *dumps(value))
             for index, (channel, value) in enumerate(writes)
         ]
         if rows:
@@ -405,18 +381,16 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             may_wait = config.get("max_concurrency") != 1  # or the checkpoint waits for this call
             await self._checkpoints.put_writes(thread_prefix(thread), prefix, rows, may_wait)
 
-    def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+    put_writes, aput_writes = _both_forms(_put_writes)
+
+    async def _copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
         """Copy a thread's checkpoints and writes to another thread."""
-        self._keys.block(self._copy(str(source_thread_id), str(target_thread_id)))
-
-    async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
-        """The async form of `copy_thread`."""
-        await self._keys.run(self._copy(str(source_thread_id), str(target_thread_id)))
-
-    async def _copy(self, source: str, target: str) -> None:
+        source, target = str(source_thread_id), str(target_thread_id)
         await self._has_expired(thread_prefix(target))
         if source != target and not await self._has_expired(thread_prefix(source)):
             await self._checkpoints.copy(source, target)
+
+    copy_thread, acopy_thread = _both_forms(_copy_thread)
 
     # --- deletion ---------------------------------------------------------------------------------
 
@@ -428,21 +402,14 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         """The async form of `delete_thread`."""
         await self.aprune([thread_id], strategy="delete")
 
-    def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+    async def _prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         """Delete all but the latest checkpoint of each namespace, or with `"delete"`, all.
 
         The subgraph states and delta ancestors from which those checkpoints replay also stay.
         """
-        self._keys.block(self._prune(thread_ids, strategy))
-
-    async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """The async form of `prune`."""
-        await self._keys.run(self._prune(thread_ids, strategy))
-
-    async def _prune(self, threads: Sequence[str], strategy: str) -> None:
         if strategy not in ("keep_latest", "delete"):
             raise UsageError(f"strategy must be 'keep_latest' or 'delete', not {strategy!r}")
-        for home in map(thread_prefix, _ids(threads)):
+        for home in map(thread_prefix, _ids(thread_ids)):
             if strategy == "delete":
                 await self._keys.once("delete_prefix", home)
                 index, alive = expiry_keys(home)
@@ -450,15 +417,11 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             else:
                 await retention.trim(self._keys, home, home + "c/", retention.newest(1))
 
-    def delete_for_runs(self, run_ids: Sequence[str]) -> None:
+    prune, aprune = _both_forms(_prune)
+
+    async def _delete_for_runs(self, run_ids: Sequence[str]) -> None:
         """Delete the checkpoints and writes of these runs. This reads every thread."""
-        self._keys.block(self._delete_runs(run_ids))
 
-    async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """The async form of `delete_for_runs`."""
-        await self._keys.run(self._delete_runs(run_ids))
-
-    async def _delete_runs(self, run_ids: Sequence[str]) -> None:
         def others(groups: Sequence[Group], _: object) -> Iterator[Group]:
             for group in groups:
                 run = group.stored and self._loads(group.stored["metadata"]).get("run_id")
@@ -469,24 +432,21 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             async for home in self._checkpoints.threads():
                 await retention.trim(self._keys, home, home + "c/", others, undo=True)
 
-    def sweep(self) -> int:
+    delete_for_runs, adelete_for_runs = _both_forms(_delete_for_runs)
+
+    async def _sweep(self) -> int:
         """Delete every thread whose TTL has passed. A saver also does this gradually as it writes.
 
         Returns:
             The number of threads that were deleted.
         """
-        return self._keys.block(self._sweep())
-
-    async def asweep(self) -> int:
-        """The async form of `sweep`."""
-        return await self._keys.run(self._sweep())
-
-    async def _sweep(self) -> int:
         total, after = await retention.sweep(self._keys, "")
         while after:
             deleted, after = await retention.sweep(self._keys, after)
             total += deleted
         return total
+
+    sweep, asweep = _both_forms(_sweep)
 
     async def _has_expired(self, home: str) -> bool:
         return self._checkpoints.ttl is not None and await retention.has_expired(self._keys, home)
