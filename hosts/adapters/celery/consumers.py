@@ -20,7 +20,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import quorate
 from quorate.hosts.adapters.celery.link import Address, Link, insist, link_to, log
-from quorate.hosts.queues import holding  # tidy-ok: a broker needs more than Queue offers
+from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
 
 PREFETCH_JOBS_MAX: Final = 1024
 RESIZE_S: Final = 1.0
@@ -53,7 +53,7 @@ def finish_early(address: Address, queue: str, id_: str, token: int, fresh_until
     if time.time() < min(fresh_until, getattr(_burst, "until", 0.0)):
         return
     link = insist(partial(link_to, address), math.inf)
-    finish = partial(holding.finish_taken, link.client.queue(queue), id_, token)
+    finish = partial(broker_api.finish_taken, link.client.queue(queue), id_, token)
     insist(partial(link.call, finish), math.inf)
     _burst.until = time.time() + BURST_S
 
@@ -119,7 +119,12 @@ class JobConsumer:
     """Holds one queue's jobs within its channel's capacity. Call its methods on the loop."""
 
     def __init__(
-        self, link: Link, queue: quorate.Queue[Any], inbox: Inbox, tag: str, cap: holding.Capacity
+        self,
+        link: Link,
+        queue: quorate.Queue[Any],
+        inbox: Inbox,
+        tag: str,
+        cap: broker_api.Capacity,
     ) -> None:
         self._capacity = cap
         self._link, self._queue, self._inbox, self._tag = link, queue, inbox, tag
@@ -146,17 +151,17 @@ class JobConsumer:
         # The capacity keeps spare slots idle, so none has to end.
         if (more := self._capacity.limit - sum(self._workers.values())) > 0:
             ttl_s = self._link.address.ttl
-            work = holding.hold_jobs(self._queue, self._hold, more, ttl_s, self._capacity)
+            work = broker_api.hold_jobs(self._queue, self._hold, more, ttl_s, self._capacity)
             task = self._link.spawn(work)
             task.add_done_callback(self._inbox.report)
             self._workers[task] = more
 
-    async def _hold(self, job: Any) -> holding.How:
+    async def _hold(self, job: Any) -> broker_api.How:
         if self._is_cancelled:
             return "release", None
         verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
         self._held.add(verdict)
-        fresh_until = time.time() + holding.fresh_for_s(job)
+        fresh_until = time.time() + broker_api.fresh_for_s(job)
         self._inbox.put(Delivery(self._tag, job, verdict, self._queue.name, fresh_until))
         if not self._capacity.free:  # finished tasks must not keep new ones out
             self._link.flush_later()

@@ -51,7 +51,7 @@ from quorate.hosts.adapters.celery.link import (
     with_token,
 )
 from quorate.hosts.adapters.celery.options import broker_address
-from quorate.hosts.queues import holding  # tidy-ok: a broker needs more than Queue offers
+from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
 
 BROADCAST_TTL_S: Final = 60.0
 DELAY_MAX_S: Final = 365 * 86400.0
@@ -106,7 +106,7 @@ class Channel(virtual.Channel):
         super().__init__(connection, **options)
         self._address = connection.address
         self._opened_on = self._link
-        self._prefetch, self._capacity = 0, holding.Capacity(PREFETCH_JOBS_MAX)
+        self._prefetch, self._capacity = 0, broker_api.Capacity(PREFETCH_JOBS_MAX)
         self._jobs: dict[str, JobConsumer] = {}
         self._subscribed: dict[str, Subscription] = {}
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
@@ -329,7 +329,7 @@ class Channel(virtual.Channel):
             raw["properties"]["delivery_tag"] = tag
             raw["properties"].pop(JOB_PROPERTY, None)
             raw["properties"].pop(EARLY_PROPERTY, None)
-            if job and holding.was_delivered_before(job):
+            if job and broker_api.was_delivered_before(job):
                 raw["properties"]["delivery_info"]["redelivered"] = True
             message: Any = self.Message(raw, channel=self)
             message.job = job and (delivery.queue, job.id, job.token, delivery.fresh_until)
