@@ -66,7 +66,7 @@ class Backend(BackendBase):
     def __init__(self, app: Any = None, url: str | None = None, **options: Any) -> None:
         super().__init__(app=app, url=url, **options)
         self._address = backend_address(url or "", self.app.conf)
-        self._last_sent: dict[str, tuple[quorate.Watch, float]] = {}
+        self._last_sent: dict[str, tuple[Link, quorate.Watch, float]] = {}
         """By the key of the last task: a watch from before it was sent, and when that gets stale.
         The watch cannot miss the result, which saves a read."""
         self._sent: Any = LRUCache(SENT_TASKS_MAX)
@@ -93,8 +93,7 @@ class Backend(BackendBase):
 
     def _insist(self, attempt: Callable[[quorate.KV], Awaitable[Any]]) -> Any:
         """Make a worker's call outlast an outage: after an error Celery acknowledges the task."""
-        retries_max = math.inf if self.max_retries is None else self.max_retries
-        return insist(partial(self._call, attempt), retries_max)
+        return insist(partial(self._call, attempt), self.max_retries)
 
     # --- results ----------------------------------------------------------------------------------
 
@@ -166,7 +165,7 @@ class Backend(BackendBase):
             )
         if link := open_link(self._address):
             key = self.get_key_for_task(task_id)
-            self._last_sent = {key: (link.watch([key]), time.monotonic() + RECENT_S)}
+            self._last_sent = {key: (link, link.watch([key]), time.monotonic() + RECENT_S)}
             self._sent[key] = True
 
     def remove_pending_result(self, result: Any) -> Any:
@@ -178,11 +177,12 @@ class Backend(BackendBase):
     ) -> Any:
         self.warn_if_eager()
         key = self.get_key_for_task(result.id)
-        (watch, stale_at), payload = self._last_sent.pop(key, (None, 0.0)), None
-        if time.monotonic() < stale_at and not options.get("on_message"):
+        (link, watch, stale_at), payload = self._last_sent.pop(key, (None, None, 0.0)), None
+        # A forked child inherits the watch, but cannot use it.
+        if link and link.is_ours and time.monotonic() < stale_at and not options.get("on_message"):
             timeout, began = options.get("timeout"), time.monotonic()
             wait_s = INTERVAL_S if timeout is None else min(INTERVAL_S, timeout)
-            payload = dict(_Changes(self._link, {key: None}, watch).next(wait_s)).get(key)
+            payload = dict(_Changes(link, {key: None}, watch).next(wait_s)).get(key)
             options["timeout"] = timeout and timeout - (time.monotonic() - began)
         elif self._sent.get(key):
             payload = self._call(lambda kv: kv.get(key, level="local"))
@@ -371,7 +371,7 @@ class Backend(BackendBase):
                 return values[node.id]
             return node.get(self.app.conf.result_chord_join_timeout, disable_sync_subtasks=False)
 
-        nested = self.restore_group(group_id, cache=False)
+        nested = insist(partial(self.restore_group, group_id, cache=False), self.max_retries)
         return list(values.values()) if nested is None else value_of(nested)
 
 

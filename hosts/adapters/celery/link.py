@@ -123,16 +123,17 @@ def fitted(name: str) -> str:
     return f"{start}~{hashlib.sha256(data).hexdigest()[:16]}"
 
 
-def insist(act: Callable[[], T], retries_max: float) -> T:
+def insist(act: Callable[[], T], retries_max: float | None) -> T:
     """Repeat an idempotent call that has waited for an unavailable cluster for `timeout`."""
+    retries_left = math.inf if retries_max is None else retries_max
     while True:
         try:
             return act()
         except quorate.Unavailable as error:
-            if retries_max < 1:
+            if retries_left < 1:
                 raise
             log.warning("a task waits for the cluster: %s", error)
-        retries_max -= 1
+        retries_left -= 1
 
 
 class Link:
