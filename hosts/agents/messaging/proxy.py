@@ -259,3 +259,9 @@ def knows(proxy: AgentProxy, method: str) -> bool:
     """Return whether the proxy was created with a class that has this method."""
     cls = proxy._cls  # pyright: ignore[reportPrivateUsage]
     return cls is not None and method in cls.methods
+
+
+def without_start(proxy: Any) -> Any:
+    """Return a copy that never starts the agent, or None if the proxy has no class to start."""
+    cls = proxy._cls
+    return cls and AgentProxy(proxy._calls, proxy._name, proxy._options, cls._replace(starts=None))

@@ -41,6 +41,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.admin.problems import status_of
+from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.values import Question
@@ -324,10 +325,8 @@ def _has_too_many_values(text: str) -> bool:
 
 async def _pending(chat: Chat) -> list[Question] | None:
     """Return the open questions, or None if the call would have to start the chat."""
-    proxy: Any = chat.options()
-    if proxy._cls is None:
+    if (proxy := without_start(chat)) is None:
         return await chat.pending()
-    proxy._cls = proxy._cls._replace(starts=None)
     with suppress(AgentNotFound):
         return await proxy.pending()
 
