@@ -9,6 +9,8 @@ from __future__ import annotations
 import ctypes
 import os
 import random
+import sys
+import sysconfig
 import threading
 import time
 import uuid
@@ -21,11 +23,19 @@ from typing import Any
 
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.time import Life
+from quorate.core.errors import ConfigError
 
 MISSING = (
     "datetime.now() does not follow virtual time, because time-machine is not installed: "
     "pip install time-machine"
 )
+NEWEST_PYTHON = (3, 15)
+IS_SUPPORTED = (
+    sys.implementation.name == "cpython"
+    and sys.version_info[:2] <= NEWEST_PYTHON
+    and not sysconfig.get_config_var("Py_GIL_DISABLED")
+)
+"""This module writes to the interpreter's memory, which another layout of objects would corrupt."""
 _POINTER_BYTES = ctypes.sizeof(ctypes.c_void_p)
 
 
@@ -52,6 +62,11 @@ class Ambient:
     @contextmanager
     def applied(self) -> Generator[None]:
         """Redirect the functions during a `with` block. A later block continues the sequences."""
+        if not IS_SUPPORTED:
+            raise ConfigError(
+                f"virtual time cannot redirect the clocks of Python {sys.version}: use CPython "
+                f"3.11 to 3.{NEWEST_PYTHON[1]}, not free-threaded"
+            )
         if self._is_applied:
             yield
             return
@@ -144,7 +159,8 @@ def _redirected(function: Any, replacement: Callable[[], object]) -> Generator[N
 def _is_redirectable(function: object) -> bool:
     """Another library may have replaced the function before this module was imported."""
     no_arguments = 4  # METH_NOARGS
-    return type(function) is type(len) and _fields(function)[0].flags == no_arguments
+    is_built_in = IS_SUPPORTED and type(function) is type(len)
+    return is_built_in and _fields(function)[0].flags == no_arguments
 
 
 def _copy(function: Any) -> Callable[[], Any]:
