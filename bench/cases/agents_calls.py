@@ -8,12 +8,12 @@ agents of the other two.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.report.figures import median
-from quorate.bench.systems.agent_system import AgentSystem
 
 CALLERS = 200
 
@@ -41,11 +41,10 @@ CASES = (
 
 async def ask(context: Context) -> None:
     """Every case, `repetitions` times."""
-    loads: dict[tuple[str, str], list[Load]] = {}
-    cpu: dict[tuple[str, str], list[float]] = {}
+    record = recorder(context, "agents_calls", CASES)
     window = context.plan.window
     for _ in range(context.plan.repetitions):
-        for kind in context.patient_with(context.agent_systems):
+        for kind in context.systems_for("ask"):
             async with context.unless_lost(kind), context.running(kind) as system:
                 made = await system.make("echo")
                 for case in CASES:
@@ -53,10 +52,7 @@ async def ask(context: Context) -> None:
                     before = await system.cpu()
                     load = await system.load_agents("ask", names, case.callers, window)
                     used_s = await system.cpu() - before
-                    loads.setdefault((kind.name, case.name), []).append(load)
-                    cpu.setdefault((kind.name, case.name), []).append(cpu_us(used_s, load, window))
-                    context.say(f"agents {kind.name}: {case.name}: {load.ops_per_s:,.0f}/s")
-                    context.found["agents_calls"] = rows(context.agent_systems, CASES, loads, cpu)
+                    record(kind.name, case.name, load, cpu_us(used_s, load, window))
 
 
 def names_of(case: Case, made: dict[str, list[str]]) -> dict[str, list[str]]:
@@ -77,19 +73,25 @@ def cpu_us(used_s: float, load: Load, window: dict[str, float]) -> float:
     return used_s * share * 1e6 / load.ops if load.ops else math.nan
 
 
-def rows(
-    systems: list[type[AgentSystem]],
-    cases: Any,
-    loads: dict[tuple[str, str], list[Load]],
-    cpu: dict[tuple[str, str], list[float]],
-) -> list[dict[str, Any]]:
-    """Return the result rows for each case and each system that ran it."""
-    keys = [(kind.name, case.name) for case in cases for kind in systems]
-    return [
-        {**row(system, case, loads[system, case]), "cpu_us_per_op": median(cpu[system, case])}
-        for system, case in keys
-        if (system, case) in loads
-    ]
+def recorder(
+    context: Context, benchmark: str, cases: Any
+) -> Callable[[str, str, Load, float], None]:
+    """Return a function that adds a system's load for a case to the results of a benchmark."""
+    loads: dict[tuple[str, str], list[Load]] = {}
+    cpu: dict[tuple[str, str], list[float]] = {}
+
+    def record(system: str, case: str, load: Load, cpu_us_per_op: float) -> None:
+        loads.setdefault((system, case), []).append(load)
+        cpu.setdefault((system, case), []).append(cpu_us_per_op)
+        context.say(f"{benchmark} {system}: {case}: {load.ops_per_s:,.0f}/s")
+        keys = [(kind.name, each.name) for each in cases for kind in context.agent_systems]
+        context.found[benchmark] = [
+            row(*key, loads[key]) | {"cpu_us_per_op": median(cpu[key])}
+            for key in keys
+            if key in loads
+        ]
+
+    return record
 
 
 def row(system: str, case: str, loads: list[Load]) -> dict[str, Any]:

@@ -8,6 +8,7 @@ answer from another host. A drain uses the same load and is timed until the comm
 
 from __future__ import annotations
 
+import asyncio
 import time
 from typing import Any
 
@@ -28,7 +29,7 @@ async def ask(context: Context) -> None:
     """Kills, then drains."""
     kills: list[dict[str, Any]] = []
     drains: list[dict[str, Any]] = []
-    for kind in context.patient_with(context.agent_systems):
+    for kind in context.systems_for("ask"):
         async with context.unless_lost(kind), context.running(kind) as system:
             rounds: list[dict[str, Any]] = []
             for number in range(context.plan.agent_kills):
@@ -62,7 +63,7 @@ async def _watch(
         ask_timeout_s=ASK_TIMEOUT_S,
         within_s=MAKE_WITHIN_S - 5,
     )
-    await system.rest(STEADY_S)
+    await asyncio.sleep(STEADY_S)
     return watchers
 
 
@@ -75,7 +76,7 @@ async def _kill(context: Context, system: AgentSystem, number: int) -> dict[str,
         "hurry", watchers, left=victim, within_s=BACK_WITHIN_S, timeout_s=BACK_WITHIN_S + 10
     )
     times = [(at - began) / 1e6 for one in back for at in one["at_ns"] if at > began]
-    await system.rest(STEADY_S)
+    await asyncio.sleep(STEADY_S)
     seen = await system.all("unwatch", watchers)
     await system.forget(watchers[0], f"counter-{number}/")
     await system.renew_host(victim)
@@ -119,7 +120,7 @@ async def _drain(context: Context, system: AgentSystem, number: int) -> dict[str
     began = time.monotonic_ns()
     await system.call(victim, "drain", within_s=DRAIN_WITHIN_S, timeout_s=DRAIN_WITHIN_S + 10)
     took_s = (time.monotonic_ns() - began) / 1e9
-    await system.rest(STEADY_S)
+    await asyncio.sleep(STEADY_S)
     seen = await system.all("unwatch", watchers)
     failed = sum(one["failures"] for one in seen) - sum(one["failures"] for one in before)
     await system.forget(watchers[0], f"counter-drain-{number}/")

@@ -13,7 +13,7 @@ from typing import Any
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.agent_system import AgentSystem
-from quorate.bench.workers.usage import MB
+from quorate.bench.workers.usage import bytes_per_item
 
 STARTS_IN_FLIGHT = 256
 """On each host."""
@@ -25,7 +25,7 @@ KEPT_S = 2.0
 async def ask(context: Context) -> None:
     """Once for every system."""
     found: list[dict[str, Any]] = []
-    for kind in context.patient_with(context.agent_systems):
+    for kind in context.systems_for("ask"):
         async with context.unless_lost(kind), context.running(kind) as system:
             found.append(await _one(context, system))
             context.found["agents_names"] = list(found)
@@ -52,8 +52,8 @@ async def _one(context: Context, system: AgentSystem) -> dict[str, Any]:
         "started_s": started_s,
         "answered_s": answered_s,
         "still_active": sum(one["active"] for one in left),
-        **_bytes(count, before, active, "started"),
-        **_bytes(count, before, after, "passive"),
+        **bytes_per_item(count, before, active, "started_"),
+        **bytes_per_item(count, before, after, "passive_"),
     }
     load = Load.from_json(await _look_up(context, system, count))
     context.say(
@@ -68,18 +68,6 @@ async def _spawn(system: AgentSystem, count: int, *, wakes: bool) -> float:
     """Return the seconds until every host has started its share, or called it if `wakes`."""
     fields = {"prefix": "sleeper", "wakes": wakes, "in_flight": STARTS_IN_FLIGHT}
     return await system.create_items("spawn", 0, count, timeout_s=SPAWN_WITHIN_S, **fields)
-
-
-def _bytes(
-    count: int, before: dict[str, dict[str, float]], after: dict[str, dict[str, float]], what: str
-) -> dict[str, float]:
-    """Return the bytes per agent on the fullest host and over all hosts."""
-    found: dict[str, float] = {}
-    for key, name in (("rss", ""), ("anonymous", "_anonymous")):
-        more = [(after[host][key] - before[host][key]) * MB / count for host in before]
-        found[f"{what}_bytes_host_max{name}"] = max(more)
-        found[f"{what}_bytes_all{name}"] = sum(more)
-    return found
 
 
 async def _look_up(context: Context, system: AgentSystem, count: int) -> dict[str, Any]:

@@ -7,7 +7,7 @@ hosts.
 
 from __future__ import annotations
 
-from quorate.bench.cases.agents_calls import rows
+from quorate.bench.cases.agents_calls import recorder
 from quorate.bench.cases.agents_state import Case
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, together
@@ -26,11 +26,10 @@ CASES = tuple(
 
 async def ask(context: Context) -> None:
     """Every case at every system that has it, `repetitions` times."""
-    loads: dict[tuple[str, str], list[Load]] = {}
-    cpu: dict[tuple[str, str], list[float]] = {}
+    record = recorder(context, "agents_runs", CASES)
     plan = context.plan
     for _ in range(plan.repetitions):
-        for kind in context.patient_with(context.agent_systems, "steps"):
+        for kind in context.systems_for("steps"):
             async with context.unless_lost(kind), context.running(kind) as system:
                 if isinstance(system, AgentGroup):
                     await system.make("stepper", CALLERS[MANY] // len(system.hosts))
@@ -39,10 +38,7 @@ async def ask(context: Context) -> None:
                     before = await system.cpu()
                     load = await _load(system, case, plan.seconds)
                     used_s = await system.cpu() - before
-                    loads.setdefault((kind.name, case.name), []).append(load)
-                    cpu.setdefault((kind.name, case.name), []).append(used_s * 1e6 / load.ops)
-                    context.say(f"runs {kind.name}: {case.name}: {load.ops_per_s:,.0f}/s")
-                    context.found["agents_runs"] = rows(context.agent_systems, CASES, loads, cpu)
+                    record(kind.name, case.name, load, used_s * 1e6 / load.ops)
 
 
 async def _load(system: AgentSystem, case: Case, seconds: float) -> Load:

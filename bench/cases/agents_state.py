@@ -9,9 +9,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from quorate.bench.cases.agents_calls import cpu_us, rows
+from quorate.bench.cases.agents_calls import cpu_us, recorder
 from quorate.bench.cases.base import Context
-from quorate.bench.load.closed_loop import Load
 
 AGENTS_PER_HOST = 1000
 
@@ -45,11 +44,10 @@ async def ask(context: Context) -> None:
 
 async def ask_cases(context: Context, question: str, cases: tuple[Case, ...]) -> None:
     """Run each case on every system that supports it, and store the rows under `question`."""
-    loads: dict[tuple[str, str], list[Load]] = {}
-    cpu: dict[tuple[str, str], list[float]] = {}
+    record = recorder(context, question, cases)
     window = context.plan.window
     for _ in range(context.plan.repetitions):
-        for kind in context.patient_with(context.agent_systems):
+        for kind in context.systems_for("ask"):
             here = [case for case in cases if case.op in kind.ops]
             if all(case.op == "ask" for case in here):  # `agents_calls` has those
                 continue
@@ -63,7 +61,4 @@ async def ask_cases(context: Context, question: str, cases: tuple[Case, ...]) ->
                     before = await system.cpu()
                     load = await system.load_agents(case.op, names, case.callers, window)
                     used_s = await system.cpu() - before
-                    loads.setdefault((kind.name, case.name), []).append(load)
-                    cpu.setdefault((kind.name, case.name), []).append(cpu_us(used_s, load, window))
-                    context.say(f"agents {kind.name}: {case.name}: {load.ops_per_s:,.0f}/s")
-                    context.found[question] = rows(context.agent_systems, cases, loads, cpu)
+                    record(kind.name, case.name, load, cpu_us(used_s, load, window))

@@ -60,13 +60,10 @@ class Context:
         """The paired ratios and the counts so far, by their keys in `report.targets`."""
         return self.found.setdefault("figures", {})
 
-    def patient_with(
-        self, kinds: list[type[AgentSystem]], op: str = "ask"
-    ) -> list[type[AgentSystem]]:
-        """Return the systems that support `op`, without slow ones unless the plan allows them."""
-        return [
-            kind for kind in kinds if op in kind.ops and (self.plan.slow_peers or not kind.slow)
-        ]
+    def systems_for(self, op: str) -> list[type[AgentSystem]]:
+        """Return the agent systems that have an operation, and are fast enough for the plan."""
+        kinds = [kind for kind in self.agent_systems if op in kind.ops]
+        return [kind for kind in kinds if self.plan.slow_peers or not kind.slow]
 
     @asynccontextmanager
     async def fresh_folder(self, name: str) -> AsyncGenerator[Path]:

@@ -73,17 +73,13 @@ async def _one(context: Context, group: ProbeGroup, case: Case) -> Load:
 
 
 def rows(loads: Loads, behind: Behind) -> list[dict[str, Any]]:
-    """The lines of the result; latencies in microseconds, over all repetitions."""
-    found: list[dict[str, Any]] = []
-    for (delay_ms, case), each in loads.items():
-        found.append(
-            {
-                "one_way_ms": delay_ms,
-                "call": case.call,
-                "where": case.where,
-                "in_flight": case.in_flight,
-                "behind_s": median(behind.get((delay_ms, case), [])),
-                **summary_of(each),
-            }
-        )
-    return found
+    """Return one row for each delay and case."""
+    return [
+        {
+            "one_way_ms": delay_ms,
+            **case._asdict(),
+            "behind_s": median(behind.get((delay_ms, case), [])),
+            **summary_of(each),
+        }
+        for (delay_ms, case), each in loads.items()
+    ]

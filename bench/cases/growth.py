@@ -17,10 +17,13 @@ from typing import Any, NamedTuple
 
 import psutil
 
+from quorate.bench.cases.agents_calls import cpu_us
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.report.figures import median, spread_percent
 from quorate.bench.systems.growth_group import GrowthGroup
+from quorate.bench.workers.growth import ASKED
+from quorate.bench.workers.usage import bytes_per_item
 
 VALUE_BYTES = 100
 IN_FLIGHT = 64
@@ -103,7 +106,7 @@ async def writes_of(context: Context, group: GrowthGroup, found: dict[str, Any])
 async def grow(context: Context, group: GrowthGroup, thing: Thing, found: dict[str, Any]) -> None:
     """Fill the group step by step; a row for each operation at each size."""
     await group.prepare(agents=thing.name == "agents")
-    before, have, each_bytes = group.memory_bytes(), 0, 0.0
+    before, have, each_bytes = group.memory_mb(), 0, 0.0
     for size in context.plan.growth_sizes:
         needed = each_bytes * (size - have) * ROOM_RATIO
         free = psutil.virtual_memory().available
@@ -120,9 +123,11 @@ async def grow(context: Context, group: GrowthGroup, thing: Thing, found: dict[s
         )
         per_s, have = (size - have) / seconds, size
         await _settled(group, thing)
-        more = _more(before, group.memory_bytes(), size)
+        more = bytes_per_item(size, before, group.memory_mb())
         if size >= BYTES_FROM_ITEMS:
             each_bytes = max(0.0, more["bytes_all"])
+        else:  # too few items to tell their memory from noise
+            more = dict.fromkeys(more, math.nan)
         host = await group.leader()
         for op, in_flight in thing.uses:
             row = await _measured(context, group, host, op, in_flight, size)
@@ -139,22 +144,9 @@ async def _settled(group: GrowthGroup, thing: Thing) -> None:
         await group.wait_caught_up(host, SETTLE_WITHIN_S)
     if thing.name == "store":
         await group.even()
-        await group.flush_stores(SETTLE_WITHIN_S)
+        await group.all("flush", timeout_s=SETTLE_WITHIN_S)
     if thing.name == "agents":
-        await group.passive(SETTLE_WITHIN_S)
-
-
-def _more(
-    before: dict[str, dict[str, float]], after: dict[str, dict[str, float]], items: int
-) -> dict[str, float]:
-    """Return resident and anonymous bytes per item, or nan if there are too few items."""
-    more: dict[str, float] = {}
-    for kind, name in (("rss", ""), ("anonymous", "_anonymous")):
-        each = [(after[host][kind] - before[host][kind]) / items for host in before]
-        few = items < BYTES_FROM_ITEMS
-        more[f"bytes_host_max{name}"] = math.nan if few else max(each)
-        more[f"bytes_all{name}"] = math.nan if few else sum(each)
-    return more
+        await group.all("settle", active_max=ASKED, within_s=SETTLE_WITHIN_S)
 
 
 async def _measured(
@@ -162,7 +154,6 @@ async def _measured(
 ) -> dict[str, Any]:
     """`repetitions` short loads of one operation as one row; latencies in microseconds."""
     window = context.plan.brief
-    share = window["seconds"] / sum(window.values())
     loads: list[Load] = []
     costs: list[float] = []
     for _ in range(context.plan.repetitions):
@@ -170,7 +161,7 @@ async def _measured(
             host, op=op, count=count, value_bytes=VALUE_BYTES, in_flight=in_flight, **window
         )
         loads.append(load)
-        costs.append(used_s * share * 1e6 / load.ops if load.ops else math.nan)
+        costs.append(cpu_us(used_s, load, window))
     found = summary_of(loads)
     return {
         "op": op,

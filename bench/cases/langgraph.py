@@ -19,7 +19,7 @@ CASES = {"one thread": (1, "step_vs_postgres"), "32 threads": (32, "steps_vs_pos
 
 async def ask(context: Context) -> None:
     """Alternate between the checkpointers in both cases, and count the entries of a step."""
-    plan, selected = context.plan, context.patient_with(context.agent_systems, "graph")
+    plan, selected = context.plan, context.systems_for("graph")
     async with context.running_together(kind for kind in KINDS if kind in selected) as systems:
         for case, (threads, key) in CASES.items():
             sides = {

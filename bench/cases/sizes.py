@@ -21,13 +21,7 @@ KEYS_BYTES_MAX = 16_000_000
 CODED_BYTES_MAX = 16
 """What the encoding adds to a value at most."""
 
-OPS = (
-    ("strong write", "keys"),
-    ("linearizable read", "keys"),
-    ("eventual write", "store"),
-    ("local read", "store"),
-)
-"""(operation, the kind of item that it needs)."""
+OPS = ("strong write", "linearizable read", "eventual write", "local read")
 
 
 def in_flight_of(size: int) -> int:
@@ -59,7 +53,7 @@ async def of_size(context: Context, group: GrowthGroup, size: int, found: dict[s
     for thing in ("keys", "store"):
         await group.fill(thing, 0, keys, in_flight=max(1, many // 3), value_bytes=size)
     await group.even()
-    for op, _ in OPS:
+    for op in OPS:
         places = (0,) if op == "local read" else tuple(dict.fromkeys((1, many)))
         for in_flight in places:
             loads: list[Load] = []

@@ -53,7 +53,10 @@ def sections(found: Results, systems: Systems) -> list[Block]:
     """
 
     def section(question: str, title: str, blocks: Callable[[Any], Blocks]) -> list[Block]:
-        return [Heading(title), *blocks(found[question])] if found.get(question) else []
+        if not (result := found.get(question)):
+            return []
+        skipped = [_note(f"skipped: {result['missing']}")] if "missing" in result else []
+        return [Heading(title), *(skipped or blocks(result))]
 
     def sentences(**formats: Callable[[Row], str]) -> Lines:
         return Lines([line(found[name]) for name, line in formats.items() if name in found])
@@ -249,9 +252,6 @@ def _heal(heal: Row) -> str:
 
 
 def _delays(delays: Row) -> Blocks:
-    if "missing" in delays:
-        yield _note(f"skipped: {delays['missing']}")
-        return
     rows: list[Row] = [{**row, "load": _delayed_load(row)} for row in delays["rows"]]
     delays_ms = list(dict.fromkeys(row["one_way_ms"] for row in rows))
     latencies: list[list[str]] = []
@@ -366,9 +366,6 @@ def overload_blocks(overload: Row) -> Blocks:
     Yields:
         The table, or the reason why the benchmark was skipped.
     """
-    if "missing" in overload:
-        yield _note(f"skipped: {overload['missing']}")
-        return
     yield Table.of(
         overload["rows"],
         label("Load", "{operation}, {factor:g} times"),

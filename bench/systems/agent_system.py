@@ -6,7 +6,6 @@ the report. Each system limits its number of agents, since some need a process p
 
 from __future__ import annotations
 
-import asyncio
 from abc import abstractmethod
 from pathlib import Path
 from typing import Any, ClassVar
@@ -18,15 +17,11 @@ from quorate.bench.workers.usage import cpu_s, memory_mb
 
 TELLS = ("tell_at_most_once", "tell_at_least_once", "tell_exactly_once")
 RUNS = ("put", "steps", "writing_steps")
-OPS = ("ask", "strong", "eventual", "once", *TELLS, *RUNS, "stored")
 
 
 class AgentSystem(Processes):
     """Three hosts with agents."""
 
-    name: ClassVar[str]
-    durable: ClassVar[str]
-    synced: ClassVar[bool]
     ops: ClassVar[tuple[str, ...]] = ("ask",)
     """The members of `OPS` that the system supports."""
     moves: ClassVar[bool] = False
@@ -40,11 +35,6 @@ class AgentSystem(Processes):
     named_max_agents: ClassVar[int] = 1_000_000
     lacks: ClassVar[dict[str, str]] = {}
     """Maps each unsupported feature to the reason."""
-
-    @classmethod
-    @abstractmethod
-    def check(cls) -> None:
-        """Raise `Missing` if it cannot be measured here."""
 
     @classmethod
     @abstractmethod
@@ -82,10 +72,6 @@ class AgentSystem(Processes):
     async def forget(self, host: str, prefix: str) -> None:
         """Stop the agents whose names start with `prefix`, if the system supports that."""
         del host, prefix
-
-    async def rest(self, seconds: float) -> None:
-        """Let the system run undisturbed for `seconds`."""
-        await asyncio.sleep(seconds)
 
     # --- resource use -----------------------------------------------------------------------------
 

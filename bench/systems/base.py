@@ -47,10 +47,6 @@ class Work:
 class System(Processes):
     """A key-value system on three hosts."""
 
-    name: ClassVar[str]
-    durable: ClassVar[str]
-    """Describes the durability of an acknowledged write."""
-    synced: ClassVar[bool]
     variant: ClassVar[bool] = False
     """Whether this is another system with a different write path. Variants run only the `writes`
     and `clients` benchmarks.
@@ -63,11 +59,6 @@ class System(Processes):
     """Labels for the "put" and "get" results, where the guarantee is weaker than in other
     systems.
     """
-
-    @classmethod
-    @abstractmethod
-    def check(cls) -> None:
-        """Raise `Missing` if it cannot be measured here."""
 
     @classmethod
     @abstractmethod

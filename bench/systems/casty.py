@@ -29,10 +29,6 @@ class Casty(PythonPeer):
         "moves": "an actor moves when a node joins or leaves; none can be ordered to move",
     }
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._addresses: dict[str, str] = {}
-
     @classmethod
     def agent_configuration(cls) -> dict[str, Any]:
         python = peer_python.interpreter(cls.peer)
@@ -49,7 +45,7 @@ class Casty(PythonPeer):
         }
 
     async def _start(self) -> None:
-        self._addresses = self._free_addresses()
+        self.peers = self._free_addresses()
         await asyncio.gather(*(self._start_host(host) for host in self.hosts))
         await self._ready()
 
@@ -57,8 +53,8 @@ class Casty(PythonPeer):
         store = self.folder / "store.sqlite"
         settings = {
             "id": host,
-            "listen": self._addresses[host],
-            "peers": self._addresses,
+            "listen": self.peers[host],
+            "peers": self.peers,
             "store": f"sqlite://{store}?mode=rwc",
         }
         await self._start_peer(host, json.dumps(settings), timeout_s=START_TIMEOUT_S)

@@ -66,7 +66,7 @@ class Celery(_Application, Redis):
 
     async def _start(self) -> None:
         await super()._start()
-        url = f"redis://{self._addresses[PRIMARY]}"
+        url = f"redis://{self.peers[PRIMARY]}"
         await self._start_application(str(peer_python.interpreter(PEER)), url)
 
 

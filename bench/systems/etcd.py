@@ -71,10 +71,6 @@ class Etcd(System):
     synced = True
     outside = True
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._urls: dict[str, str] = {}
-
     @classmethod
     def check(cls) -> None:
         if shutil.which("etcd") is None:
@@ -101,17 +97,17 @@ class Etcd(System):
 
     async def _start(self) -> None:
         addresses = free_addresses(6)
-        self._urls = {h: f"http://{a}" for h, a in zip(HOSTS, addresses[:3], strict=True)}
-        peers = {h: f"http://{a}" for h, a in zip(HOSTS, addresses[3:], strict=True)}
-        cluster = ",".join(f"{host}={url}" for host, url in peers.items())
+        self.peers = {h: f"http://{a}" for h, a in zip(HOSTS, addresses[:3], strict=True)}
+        raft_urls = {h: f"http://{a}" for h, a in zip(HOSTS, addresses[3:], strict=True)}
+        cluster = ",".join(f"{host}={url}" for host, url in raft_urls.items())
         for host in HOSTS:
             options = {
                 "name": host,
                 "data-dir": str(self.folder / host),
-                "listen-client-urls": self._urls[host],
-                "advertise-client-urls": self._urls[host],
-                "listen-peer-urls": peers[host],
-                "initial-advertise-peer-urls": peers[host],
+                "listen-client-urls": self.peers[host],
+                "advertise-client-urls": self.peers[host],
+                "listen-peer-urls": raft_urls[host],
+                "initial-advertise-peer-urls": raft_urls[host],
                 "initial-cluster": cluster,
                 "initial-cluster-state": "new",
                 "initial-cluster-token": self.folder.name,
@@ -143,10 +139,10 @@ class Etcd(System):
         raise last
 
     async def _status(self) -> dict[str, dict[str, Any]]:
-        endpoints = list(self._urls.values())
+        endpoints = list(self.peers.values())
         rows = await self.client.call("status", endpoints=endpoints, timeout_s=15.0)
-        return {host: rows[url] for host, url in self._urls.items()}
+        return {host: rows[url] for host, url in self.peers.items()}
 
     async def _load_at(self, hosts: list[str], work: Work) -> Load:
-        endpoints = [self._urls[host] for host in hosts]
+        endpoints = [self.peers[host] for host in hosts]
         return await run_load(self.client, "load", endpoints=endpoints, **work.fields())

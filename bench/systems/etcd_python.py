@@ -45,7 +45,7 @@ class EtcdPython(Etcd):
 
     async def _status(self) -> dict[str, dict[str, Any]]:
         found: dict[str, dict[str, Any]] = {}
-        for host, url in self._urls.items():
+        for host, url in self.peers.items():
             status = await self.client.call(
                 "post", url=url, path="/v3/maintenance/status", body={}, timeout_s=15.0
             )
@@ -56,5 +56,5 @@ class EtcdPython(Etcd):
         return found
 
     async def _load_at(self, hosts: list[str], work: Work) -> Load:
-        urls = [self._urls[host] for host in hosts]
+        urls = [self.peers[host] for host in hosts]
         return await run_load(self.client, "load", dialect="gateway", urls=urls, **work.fields())

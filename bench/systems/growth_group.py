@@ -11,8 +11,7 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.bench.systems.raft_group import START_TIMEOUT_S
 from quorate.bench.systems.store_group import StoreGroup
-from quorate.bench.workers.growth import ASKED
-from quorate.bench.workers.usage import MB, cpu_s, memory_mb
+from quorate.bench.workers.usage import memory_mb
 from quorate.core.wire.ports import free_addresses
 
 
@@ -54,26 +53,12 @@ class GrowthGroup(StoreGroup):
         """Create `count` items, shared among the voters. Return the elapsed seconds."""
         return await self.create_items("put_in", first, count, thing=thing, **fields)
 
-    async def passive(self, within_s: float) -> int:
-        """Wait until idle agents are passivated, and return how many are still in memory."""
-        rows = await self.all("passive", within_s=within_s, timeout_s=within_s + 30)
-        return sum(max(0, row["active"] - ASKED) for row in rows)
-
-    async def flush_stores(self, within_s: float) -> None:
-        """Have every host write the states of its keys to its disk."""
-        await self.all("flush_stores", timeout_s=within_s)
-
     async def use(self, host: str, **work: Any) -> tuple[Load, float]:
         """Run a load on one host. Return its result and the CPU seconds used by all hosts."""
         before = self.cpu()
         load = await run_load(self.children[host], "use", **work)
         return load, self.cpu() - before
 
-    def cpu(self) -> float:
-        """Processor seconds of all hosts so far, learners included."""
-        return sum(cpu_s(child.pid) for child in self.children.values())
-
-    def memory_bytes(self) -> dict[str, dict[str, float]]:
-        """`rss` and `anonymous` of every host, in bytes."""
-        found = {host: memory_mb(child.pid) for host, child in self.children.items()}
-        return {host: {k: v * MB for k, v in row.items()} for host, row in found.items()}
+    def memory_mb(self) -> dict[str, dict[str, float]]:
+        """Return the memory of each host."""
+        return {host: memory_mb(child.pid) for host, child in self.children.items()}

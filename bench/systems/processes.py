@@ -6,7 +6,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
 from quorate.chaos.process.child import Child, kill_all, python_command
@@ -34,6 +34,10 @@ def load_timeout_s(window: Mapping[str, Any]) -> float:
 class Processes(ABC):
     """The processes of one system. They start in an empty folder and leave no process behind."""
 
+    name: ClassVar[str]
+    durable: ClassVar[str]
+    """Describes the durability of an acknowledged write."""
+    synced: ClassVar[bool]
     hosts: tuple[str, ...] = HOSTS
     command_timeout_s = 120.0
 
@@ -41,7 +45,13 @@ class Processes(ABC):
         self.folder = Path()
         self.children: dict[str, Child] = {}
         """The running process of each host."""
+        self.peers: dict[str, str] = {}
+        """The address of each host."""
         self._client: Child | None = None
+
+    @classmethod
+    def check(cls) -> None:
+        """Raise `Missing` if it cannot be measured here."""
 
     @abstractmethod
     async def _start(self) -> None:

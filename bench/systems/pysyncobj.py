@@ -29,14 +29,6 @@ class PySyncObj(System):
     synced = False
     conf: ClassVar[dict[str, Any]] = {}
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._addresses: dict[str, str] = {}
-
-    @classmethod
-    def check(cls) -> None:
-        """Do nothing, because PySyncObj is a dependency of quorate."""
-
     @classmethod
     def configuration(cls) -> dict[str, Any]:
         return {
@@ -48,7 +40,7 @@ class PySyncObj(System):
         }
 
     async def _start(self) -> None:
-        self._addresses = self._free_addresses()
+        self.peers = self._free_addresses()
         await asyncio.gather(*(self._start_host(host) for host in HOSTS))
         async with asyncio.timeout(START_TIMEOUT_S):
             await self._wait_ready()
@@ -57,8 +49,8 @@ class PySyncObj(System):
         own_folder = self.folder / host
         own_folder.mkdir(parents=True)
         settings = {
-            "own": self._addresses[host],
-            "others": [address for other, address in self._addresses.items() if other != host],
+            "own": self.peers[host],
+            "others": [address for other, address in self.peers.items() if other != host],
             "folder": str(own_folder),
             "conf": self.conf,
         }

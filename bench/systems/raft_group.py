@@ -33,11 +33,6 @@ class RaftGroup(System):
     def __init__(self, hosts: tuple[str, ...] = HOSTS) -> None:
         super().__init__()
         self.hosts = hosts
-        self.peers: dict[str, str] = {}
-
-    @classmethod
-    def check(cls) -> None:
-        """Do nothing, because quorate is always available."""
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:

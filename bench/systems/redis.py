@@ -33,10 +33,6 @@ class Redis(System):
     marks: ClassVar[dict[str, str]] = {"put": "asynchronous", "get": "primary's memory"}
     replicas_waited: ClassVar[int] = 0
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._addresses: dict[str, str] = {}
-
     @classmethod
     def check(cls) -> None:
         if shutil.which("redis-server") is None:
@@ -62,7 +58,7 @@ class Redis(System):
         return work.where == "leader"
 
     async def _start(self) -> None:
-        self._addresses = self._free_addresses()
+        self.peers = self._free_addresses()
         for host in HOSTS:
             await self._start_host(host)
         await self._start_client("redis_load")
@@ -72,11 +68,11 @@ class Redis(System):
     async def _start_host(self, host: str) -> None:
         own_folder = self.folder / host
         own_folder.mkdir(parents=True)
-        address, _, port = self._addresses[host].rpartition(":")
+        address, _, port = self.peers[host].rpartition(":")
         options = {"bind": address, "port": port, "dir": str(own_folder), **SETTINGS}
         words = [word for key, value in options.items() for word in (f"--{key}", value)]
         if host in REPLICAS:
-            words += ["--replicaof", *self._addresses[PRIMARY].rsplit(":", 1)]
+            words += ["--replicaof", *self.peers[PRIMARY].rsplit(":", 1)]
         await self._start_server(host, ["redis-server", *words])
 
     async def _wait_replicas(self) -> None:
@@ -93,7 +89,7 @@ class Redis(System):
 
     async def info(self, host: str, section: str) -> dict[str, str]:
         """Return one section of a server's `INFO`. Raises `ChildFailed`."""
-        fields = {"address": self._addresses[host], "section": section}
+        fields = {"address": self.peers[host], "section": section}
         return await self.client.call("info", timeout_s=5.0, **fields)
 
     async def leader(self) -> str:
@@ -101,7 +97,7 @@ class Redis(System):
 
     async def _load_at(self, hosts: list[str], work: Work) -> Load:
         assert hosts == [PRIMARY]
-        address, replicas = self._addresses[PRIMARY], self.replicas_waited
+        address, replicas = self.peers[PRIMARY], self.replicas_waited
         return await run_load(
             self.client, "load", address=address, replicas=replicas, **work.fields()
         )

@@ -64,9 +64,7 @@ class StoreGroup(RaftGroup):
     async def load_levels(self, work: dict[str, Any], hosts: tuple[str, ...]) -> Load:
         """Run a load on these hosts, which share the operations in flight."""
         loads = await self._shared_load("store_load", hosts, work)
-        if (
-            work["in_flight"] == 0
-        ):  # burst windows differ in length, so normalize them before adding
+        if work["in_flight"] == 0:  # bursts end at different times, so normalize their windows
             seconds = work["seconds"]
             for load in loads:
                 load.ops = round(load.ops * seconds / load.window_s) if load.window_s else 0
@@ -115,7 +113,7 @@ class StoreGroup(RaftGroup):
 
     def cpu(self) -> float:
         """Processor seconds of all hosts so far."""
-        return sum(cpu_s(pid) for pid in self.pids().values())
+        return sum(cpu_s(child.pid) for child in self.children.values())
 
 
 class ProbeGroup(StoreGroup):

@@ -12,8 +12,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
-from quorate.bench.load.bursts import bursts, cost_ns
-from quorate.bench.load.closed_loop import Load, answer_load
+from quorate.bench.load.bursts import bursts
+from quorate.bench.load.closed_loop import Load, answer_load, call_each
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.watch import Watch
 from quorate.chaos.process.worker import Command
@@ -29,7 +29,7 @@ class AgentCommands(ABC):
 
     commands: ClassVar[tuple[str, ...]] = (
         *("make", "agent_load", "spawn", "settle", "look_up", "watch"),
-        *("hurry", "watched", "unwatch", "where", "generator"),
+        *("hurry", "watched", "unwatch"),
     )
 
     _watch: Watch | None = None
@@ -83,27 +83,19 @@ class AgentCommands(ABC):
 
         With `wakes`, call each agent once instead.
         """
-        numbers = iter(range(command["first"], command["first"] + command["count"]))
-        wakes: bool = command["wakes"]
 
-        async def one() -> None:
-            for n in numbers:
-                name = f"{command['prefix']}/{n:06d}"
-                if wakes:
-                    await self.call(name, "ask")(n)
-                else:
-                    await self.start_named(name)
+        def spawn(n: int) -> Awaitable[object]:
+            name = f"{command['prefix']}/{n:06d}"
+            return self.call(name, "ask")(n) if command["wakes"] else self.start_named(name)
 
-        began = time.monotonic_ns()
-        await asyncio.gather(*(one() for _ in range(command["in_flight"])))
-        return {"seconds": (time.monotonic_ns() - began) / 1e9}
+        return await call_each(spawn, command)
 
     async def settle(self, command: Command) -> dict[str, int]:
         """Wait until no agent is in memory on this host, or until `within_s` has passed."""
         until = time.monotonic() + command["within_s"]
         while True:
             left = await self.active()
-            if not left or time.monotonic() > until:
+            if left <= command.get("active_max", 0) or time.monotonic() > until:
                 return {"active": left}
             await asyncio.sleep(SETTLE_POLL_S)
 
@@ -115,18 +107,6 @@ class AgentCommands(ABC):
         if once is None:
             return (await bursts(self.find, names, **window)).to_json()
         return (await _look_ups(once, names, **window)).to_json()
-
-    async def generator(self, command: Command) -> float:
-        """Return the load generator's overhead per lookup, in nanoseconds."""
-        return await cost_ns(command["seconds"])
-
-    async def where(self, command: Command) -> dict[str, int]:
-        """Count the named agents on each host."""
-        found: dict[str, int] = {}
-        for name in command["names"]:
-            host = await self.find(name)
-            found[host] = found.get(host, 0) + 1
-        return found
 
     # --- watching ---------------------------------------------------------------------------------
 

@@ -8,24 +8,21 @@ error, not a fast answer.
 
 from __future__ import annotations
 
-import asyncio
 import os
-import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, ClassVar
 
-import quorate
 from quorate.bench.load.bursts import bursts
-from quorate.bench.load.closed_loop import closed_loop
+from quorate.bench.load.closed_loop import call_each, closed_loop
 from quorate.bench.workers import agent_classes as classes
-from quorate.bench.workers.agent_commands import SETTLE_POLL_S
 from quorate.bench.workers.agents import AgentHostCommands
-from quorate.bench.workers.stores import StoreCommands
+from quorate.bench.workers.host import until_accepted
+from quorate.bench.workers.stores import StoreCommands, key_of
 from quorate.chaos.process.worker import Command
 
 CALL_TIMEOUT_S = 20.0
 FILL_TIMEOUT_S = 60.0
-REFUSED_PAUSE_S = 0.05
 STORE = "growth"
 JUMP = 7919
 """A prime stride, which visits every item once if the count is a power of ten."""
@@ -45,14 +42,7 @@ def item(number: int, count: int) -> int:
 class GrowthCommands(StoreCommands, AgentHostCommands):
     """The commands of the growth benchmark."""
 
-    commands: ClassVar[tuple[str, ...]] = (
-        "prepare",
-        "put_in",
-        "passive",
-        "flush_stores",
-        "use",
-        "add_learner",
-    )
+    commands: ClassVar[tuple[str, ...]] = ("prepare", "put_in", "use", "add_learner")
 
     async def prepare(self, command: Command) -> Any:
         """Define the store and start the agents that will be called."""
@@ -75,44 +65,16 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
     async def put_in(self, command: Command) -> dict[str, float]:
         """Create `count` items of `thing`, starting at `first`. Return the elapsed seconds."""
         make = self._making(command["thing"], os.urandom(command["value_bytes"]))
-        numbers = iter(range(command["first"], command["first"] + command["count"]))
-
-        async def some() -> None:
-            for n in numbers:
-                while True:
-                    try:
-                        await make(n)
-                        break
-                    except quorate.Unavailable:  # a queue or the disk is overloaded, so retry
-                        await asyncio.sleep(REFUSED_PAUSE_S)
-
-        began = time.monotonic_ns()
-        await asyncio.gather(*(some() for _ in range(command["in_flight"])))
-        return {"seconds": (time.monotonic_ns() - began) / 1e9}
-
-    async def passive(self, command: Command) -> dict[str, int]:
-        """Wait until at most `ASKED` agents are in memory on this host."""
-        until = time.monotonic() + command["within_s"]
-        while True:
-            left = await self.active()
-            if left <= ASKED or time.monotonic() > until:
-                return {"active": left}
-            await asyncio.sleep(SETTLE_POLL_S)
-
-    async def flush_stores(self, command: Command) -> None:
-        """Flush the key states to disk now instead of in a few seconds."""
-        flushed: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self.host.stores.replica.flush(flushed.set_result)
-        await flushed
+        return await call_each(partial(until_accepted, make), command)
 
     def _making(self, thing: str, value: bytes) -> Call:
         kv, store, registry, agents = self.host.kv, self.grown, self.host.registry, self.agents
         within = FILL_TIMEOUT_S
         calls: dict[str, Call] = {
-            "keys": lambda n: kv.put(key(n), value, timeout=within),
-            "store": lambda n: store.put(key(n), value),
+            "keys": lambda n: kv.put(key_of(n), value, timeout=within),
+            "store": lambda n: store.put(key_of(n), value),
             "names": lambda n: registry.register(
-                key(n), value, lease=0, on_conflict="use_existing", timeout=within
+                key_of(n), value, lease=0, on_conflict="use_existing", timeout=within
             ),
             "agents": lambda n: agents.start(classes.Sleeper, name=sleeper(n), timeout=within),
         }
@@ -140,7 +102,7 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
         within = CALL_TIMEOUT_S
 
         async def linearizable(n: int) -> object:
-            found = await kv.get(key(item(n, count)), timeout=within)
+            found = await kv.get(key_of(item(n, count)), timeout=within)
             if found is None:
                 raise LookupError("no such key")
             return found
@@ -149,22 +111,18 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
             return agents.look(sleeper(item(n, count)))
 
         calls: dict[str, Call] = {
-            "strong write": lambda n: kv.put(key(item(n, count)), value, timeout=within),
+            "strong write": lambda n: kv.put(key_of(item(n, count)), value, timeout=within),
             "linearizable read": linearizable,
-            "eventual write": lambda n: store.put(key(item(n, count)), value),
-            "local read": lambda n: store.get(key(item(n, count))),
+            "eventual write": lambda n: store.put(key_of(item(n, count)), value),
+            "local read": lambda n: store.get(key_of(item(n, count))),
             "registration": lambda n: registry.register(
-                key(item(n, count)), value, lease=0, on_conflict="replace", timeout=within
+                key_of(item(n, count)), value, lease=0, on_conflict="replace", timeout=within
             ),
-            "look-up of a name": lambda n: registry.whereis(key(item(n, count))),
+            "look-up of a name": lambda n: registry.whereis(key_of(item(n, count))),
             "look-up of an agent": look,
             "ask": lambda n: self.asked[n % ASKED](n),
         }
         return calls[op]
-
-
-def key(number: int) -> str:
-    return f"key/{number:07d}"
 
 
 def sleeper(number: int) -> str:

@@ -10,16 +10,18 @@ import contextlib
 import cProfile
 import os
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, ClassVar
 
 import quorate
-from quorate.bench.load.closed_loop import answer_load, closed_loop
+from quorate.bench.load.closed_loop import answer_load, call_each, closed_loop
 from quorate.chaos.process.worker import Command
 
 FLOOD_MAX_S = 600.0
 CALL_TIMEOUT_S = 10.0
 PROBE_INTERVAL_S = 0.005
+REFUSED_PAUSE_S = 0.05
 FILL_IN_FLIGHT = 16
 CLIENTS_MAX = 100
 
@@ -148,19 +150,14 @@ class HostCommands:
 
     async def fill(self, command: Command) -> dict[str, Any]:
         """Write `count` values of `value_bytes`, each under its own key, from `first` on."""
-        numbers = iter(range(command["first"], command["first"] + command["count"]))
-        value = os.urandom(command["value_bytes"])
-        in_flight = command.get("in_flight", FILL_IN_FLIGHT)
+        kv, value = self.host.kv, os.urandom(command["value_bytes"])
+        write = partial(until_accepted, lambda n: kv.put(f"fill/{n:09d}", value, timeout=30.0))
+        return await call_each(write, {"in_flight": FILL_IN_FLIGHT, **command})
 
-        async def write() -> None:
-            for n in numbers:
-                while True:
-                    try:
-                        await self.host.kv.put(f"fill/{n:09d}", value, timeout=30.0)
-                        break
-                    except quorate.Unavailable:  # the disk or a queue is overloaded, so retry
-                        await asyncio.sleep(0.05)
 
-        began = time.monotonic_ns()
-        await asyncio.gather(*(write() for _ in range(in_flight)))
-        return {"seconds": (time.monotonic_ns() - began) / 1e9}
+async def until_accepted(write: Callable[[int], Awaitable[object]], number: int) -> object:
+    """Retry a write while a queue or the disk is overloaded."""
+    while True:
+        with contextlib.suppress(quorate.Unavailable):
+            return await write(number)
+        await asyncio.sleep(REFUSED_PAUSE_S)

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Any, ClassVar
 
 import quorate
+from quorate.bench.load.closed_loop import call_each
 from quorate.bench.load.paced import paced, paced_in_a_row
 from quorate.bench.load.trials import trial
 from quorate.bench.workers.stores import CALL_TIMEOUT_S, OPEN_TIMEOUT_S, StoreCommands
@@ -249,11 +250,5 @@ class ProbeCommands(StoreCommands):
     async def counted(self, command: Command) -> dict[str, Any]:
         """Exactly `count` calls, `in_flight` at a time."""
         await self.open_session()
-        call, numbers = self._calls(command["op"], command["level"]), iter(range(command["count"]))
-
-        async def some() -> None:
-            for n in numbers:
-                await call(n)
-
-        await asyncio.gather(*(some() for _ in range(command["in_flight"])))
-        return {}
+        call = self._calls(command["op"], command["level"])
+        return await call_each(call, {"first": 0, **command})

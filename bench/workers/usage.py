@@ -8,7 +8,9 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 MB = 1_000_000
 
@@ -55,3 +57,15 @@ def _read(pid: int, name: str) -> str:
         return Path(f"/proc/{pid}/{name}").read_text()
     except OSError as error:
         raise ProcessLookupError(f"process {pid} is gone") from error
+
+
+def bytes_per_item(
+    items: int, before: Mapping[str, Any], after: Mapping[str, Any], prefix: str = ""
+) -> dict[str, float]:
+    """Return the growth of each host's `memory_mb` per item, on the fullest host and on all."""
+    figures: dict[str, float] = {}
+    for kind, suffix in (("rss", ""), ("anonymous", "_anonymous")):
+        growth = [(after[host][kind] - before[host][kind]) * MB / items for host in before]
+        figures[f"{prefix}bytes_host_max{suffix}"] = max(growth)
+        figures[f"{prefix}bytes_all{suffix}"] = sum(growth)
+    return figures
