@@ -22,11 +22,14 @@ from pathlib import Path
 from typing import Any
 
 from quorate.bench import machine
-from quorate.bench.cases import QUESTIONS, Ask, Context, about_agents, measures, op_of
+from quorate.bench.cases import QUESTIONS, about_agents, measures, op_of
+from quorate.bench.cases.base import Ask, Context
 from quorate.bench.load.closed_loop import overhead_ns
 from quorate.bench.plan import Plan
 from quorate.bench.results_file import SCHEMA
-from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, AgentSystem, Missing, System
+from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS
+from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.base import Missing, System
 from quorate.bench.systems.delays import DelayedLinks
 
 QUESTION_WITHIN_S = 3600.0

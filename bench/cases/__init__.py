@@ -36,8 +36,10 @@ from quorate.bench.cases import (
     transfer,
     waiting,
 )
-from quorate.bench.cases.base import Ask, Context
-from quorate.bench.systems import RaftGroup, Redis, System
+from quorate.bench.cases.base import Ask
+from quorate.bench.systems.base import System
+from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.redis import Redis
 
 QUESTIONS: dict[str, Ask] = {
     "headline": headline.ask,
@@ -103,6 +105,3 @@ def measures(question: str, kind: type[System]) -> bool:
 def op_of(question: str) -> str:
     """Return the operation that an agent system must support to run the benchmark."""
     return {"agents_runs": "steps", "langgraph": "graph"}.get(question, "ask")
-
-
-__all__ = ["QUESTIONS", "TOGETHER", "Ask", "Context", "about_agents", "measures", "op_of"]

@@ -11,7 +11,7 @@ import time
 
 from quorate.bench.cases.base import Context
 from quorate.bench.report.figures import summary
-from quorate.bench.systems import RaftGroup
+from quorate.bench.systems.raft_group import RaftGroup
 
 WITHIN_S = 15.0
 CATCH_UP_S = 30.0

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from quorate.bench.cases.base import Context
-from quorate.bench.systems import RaftGroup
+from quorate.bench.systems.raft_group import RaftGroup
 from quorate.chaos.process.child import Child, python_command
 from quorate.core.wire.ports import free_addresses
 

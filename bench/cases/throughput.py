@@ -13,8 +13,7 @@ from typing import Any, Literal
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.load.histogram import Histogram, merged
-from quorate.bench.systems import System
-from quorate.bench.systems.base import Where, Work
+from quorate.bench.systems.base import System, Where, Work
 from quorate.chaos.process.errors import ChildFailed
 
 Op = Literal["put", "get"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.bench.systems.agent_group import AgentGroup
 from quorate.bench.systems.agent_system import AgentSystem
-from quorate.bench.systems.base import Missing, System
+from quorate.bench.systems.base import System
 from quorate.bench.systems.casty import Casty
 from quorate.bench.systems.celery import Celery, CeleryOnQuorate
 from quorate.bench.systems.dbos import DbosPostgres, DbosSqlite
@@ -31,16 +31,3 @@ AGENT_SYSTEMS: dict[str, type[AgentSystem]] = {
 """The agent systems, quorate first."""
 
 NAMES: tuple[str, ...] = tuple(dict.fromkeys((*SYSTEMS, *AGENT_SYSTEMS)))
-
-__all__ = [
-    "AGENT_SYSTEMS",
-    "LANGGRAPH",
-    "NAMES",
-    "SYSTEMS",
-    "AgentGroup",
-    "AgentSystem",
-    "Missing",
-    "RaftGroup",
-    "Redis",
-    "System",
-]

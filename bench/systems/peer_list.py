@@ -13,9 +13,10 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
 from quorate.bench import machine
-from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, Missing, peer_python, postgres
+from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems.agent_system import PythonPeer
+from quorate.bench.systems.base import Missing
 from quorate.bench.systems.etcd import etcd_version
 
 State = Literal["here", "first run", "missing"]

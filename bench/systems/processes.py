@@ -49,7 +49,7 @@ class Processes(ABC):
         """The address of each host."""
         self._client: Child | None = None
 
-    @classmethod
+    @classmethod  # noqa: B027 - some systems need nothing
     def check(cls) -> None:
         """Raise `Missing` if it cannot be measured here."""
 

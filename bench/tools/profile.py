@@ -10,8 +10,8 @@ import asyncio
 from typing import Any
 
 from quorate.bench.plan import FULL
-from quorate.bench.systems import RaftGroup
 from quorate.bench.systems.base import Work
+from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.tools.profiler import report, running, sample
 
 

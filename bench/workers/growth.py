@@ -1,7 +1,7 @@
 """Benchmark commands that fill a host with many items and then access them.
 
 The commands use the public API with its defaults. The exception is
-`flush_stores`, which forces a flush that would otherwise follow within seconds. Accesses stride
+`flush`, which forces a flush that would otherwise follow within seconds. Accesses stride
 through all items (see `item`), so the size of the data affects the result. A missing item is an
 error, not a fast answer.
 """

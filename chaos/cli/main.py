@@ -18,9 +18,7 @@ from pathlib import Path
 
 from quorate.chaos.cli import arguments, manual
 from quorate.chaos.live.runner.child_run import run_apart
-from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.live.runner.output_files import body_of
-from quorate.chaos.live.runner.progress import Say
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.live.runner.suite import MIXES, Suite, cells
 from quorate.chaos.workloads.catalogue import WORKLOADS, workload_of
@@ -76,7 +74,7 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, me.cancel)
     if args.command == "run":
         options = arguments.options_of(args)
-        result = await run_one(options, say)
+        result = await Run(options, say).go()
         print(json.dumps(body_of(options, result, {})) if args.json else result.text())
         return result.exit_code
     if args.command == "suite":
@@ -107,11 +105,6 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     found = find_server()
     print(await install_server(say=say) if found is None else found)
     return 0
-
-
-async def run_one(options: RunOptions, say: Say) -> RunResult:
-    """Run one test. Ctrl-C and SIGTERM end it early, after its results are written."""
-    return await Run(options, say).go()
 
 
 async def _suite(args: argparse.Namespace, argv: list[str]) -> int:

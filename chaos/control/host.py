@@ -78,17 +78,12 @@ class ControlKV:
             return self._host.rows.get(key)
         return await self._host.call("look", timeout, key)
 
-    async def put(self, key: str, value: Any, *, timeout: float) -> Any:
+    async def put(self, key: str, value: Any, *, timeout: float) -> None:
         await self._host.call("put", timeout, key, value)
-        return RECEIPT
 
-    async def cas(self, key: str, value: Any, *, expected: Any, timeout: float) -> Any:
+    async def cas(self, key: str, value: Any, *, expected: Any, timeout: float) -> None:
         if not await self._host.call("compare_and_set", timeout, key, value, expected):
             raise Refused(f"{key!r} has another value")
-        return RECEIPT
-
-
-RECEIPT = SimpleNamespace(term=0, index=0, revision=0)
 
 
 class ControlHost:

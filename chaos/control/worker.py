@@ -19,8 +19,6 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.hosts.cli.loop import run as run_loop
 from quorate.hosts.host import Host
 
-__all__ = ["main"]
-
 
 class ControlWorker(LabWorker):
     """A worker whose host is a `ControlHost`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.agents import TELLERS, AgentsWorkload
+from quorate.chaos.workloads.fencing import with_highest_grant
 from quorate.chaos.workloads.turns import check_turns
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check import models
@@ -54,19 +55,10 @@ class HoldingWorkload(Workload):
 def check_holding(history: History) -> Verdict:
     """Check `acquire` (result: the token) and `believe` (value: the token; result: still held)."""
     found: list[Anomaly] = []
-    highest: dict[Any, Operation] = {}
-    done = [op for op in history.operations if op.f == "acquire" and op.outcome == "ok"]
-    grants = sorted(done, key=lambda op: op.ended)
+    grants = [op for op in history.operations if op.f == "acquire" and op.outcome == "ok"]
     believes = [op for op in history.operations if op.f == "believe" and op.outcome == "ok"]
-    at = 0
-    for op in believes:
-        while at < len(grants) and grants[at].ended < op.invoked:
-            grant = grants[at]
-            if grant.key not in highest or grant.result > highest[grant.key].result:
-                highest[grant.key] = grant
-            at += 1
-        grant = highest.get(op.key)
-        if op.result and grant is not None and grant.result > op.value:
+    for op, grant in with_highest_grant(believes, grants):
+        if op.result and grant.result > op.value:
             text = (
                 f"{op.key!r}: {op.where} on {op.host} still considers the lock held with token "
                 f"{op.value}, after {grant.result} was granted on {grant.host} ({grant.where})"

@@ -72,7 +72,6 @@ class Spread:
     """Latencies of one bucket, in seconds."""
 
     p50: float
-    p95: float
     p99: float
     most: float
     count: int
@@ -95,8 +94,8 @@ def spread(values: Iterable[float]) -> Spread | None:
     ordered = sorted(values)
     if not ordered:
         return None
-    p50, p95, p99 = (percentile(ordered, percent) for percent in (50, 95, 99))
-    return Spread(p50, p95, p99, ordered[-1], len(ordered))
+    p50, p99 = (percentile(ordered, percent) for percent in (50, 99))
+    return Spread(p50, p99, ordered[-1], len(ordered))
 
 
 # --- availability ---------------------------------------------------------------------------------

@@ -34,37 +34,27 @@ SIGNS = {
     ),
 }
 """Each verdict has its own shape, so that it is recognizable without colour."""
+
+
+def _pattern(name: str, size: int, ground: str, mark: Markup) -> Markup:
+    tile = tag("rect", width=size, height=size, class_=ground)
+    return tag(
+        "pattern", tile, mark, id=name, width=size, height=size, patternUnits="userSpaceOnUse"
+    )
+
+
 PATTERNS = tag(
     "svg",
     tag(
         "defs",
-        tag(
-            "pattern",
-            tag("rect", width=6, height=6, class_="hatchground"),
+        _pattern(
+            "hatch",
+            6,
+            "hatchground",
             tag("path", d="M-1 5l2 2M-1 -1l8 8M5 -1l2 2", class_="hatchline"),
-            id="hatch",
-            width=6,
-            height=6,
-            patternUnits="userSpaceOnUse",
         ),
-        tag(
-            "pattern",
-            tag("rect", width=5, height=5, class_="dotground"),
-            tag("circle", cx=2.5, cy=2.5, r=1.3, class_="dot"),
-            id="dots",
-            width=5,
-            height=5,
-            patternUnits="userSpaceOnUse",
-        ),
-        tag(
-            "pattern",
-            tag("rect", width=6, height=6, class_="doubtground"),
-            tag("path", d="M0 0l6 6M6 0L0 6", class_="weave"),
-            id="weave",
-            width=6,
-            height=6,
-            patternUnits="userSpaceOnUse",
-        ),
+        _pattern("dots", 5, "dotground", tag("circle", cx=2.5, cy=2.5, r=1.3, class_="dot")),
+        _pattern("weave", 6, "doubtground", tag("path", d="M0 0l6 6M6 0L0 6", class_="weave")),
     ),
     width=0,
     height=0,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from quorate.chaos.workloads.fencing import with_highest_grant
 from quorate.chaos.workloads.outcomes import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check import models
@@ -45,7 +46,7 @@ class NamesWorkload(Workload):
             else:
                 epoch = bound.epoch
                 op.ok(epoch)
-        await self._look(client, name)
+        await self._look_up(client, name, "local" if client.rng.random() < 0.5 else "linearizable")
         if not epoch:
             return
         for _ in range(client.rng.randint(1, EFFECTS_MAX)):
@@ -58,20 +59,14 @@ class NamesWorkload(Workload):
         async with client.op("release", name, epoch, level="strong") as op:
             op.ok(await registry.unregister(name, epoch=epoch, timeout=CALL_S))
 
-    async def _look(self, client: Client, name: str) -> None:
-        level: Any = "local" if client.rng.random() < 0.5 else "linearizable"
+    async def _look_up(self, client: Client, name: str, level: Any) -> None:
         async with client.op("look", name, level=level) as op:
             found = await client.host.registry.whereis(name, level=level, timeout=CALL_S)
             op.ok(None if found is None else [found.value, found.epoch])
 
     async def final_reads(self, client: Client) -> None:
         for number in range(NAMES):
-            name = f"n/{number}"
-            async with client.op("look", name, level="linearizable") as op:
-                found = await client.host.registry.whereis(
-                    name, level="linearizable", timeout=CALL_S
-                )
-                op.ok(None if found is None else [found.value, found.epoch])
+            await self._look_up(client, f"n/{number}", "linearizable")
 
     def check(self, history: History) -> list[Verdict]:
         held = part(history, lambda op: op.f in ("acquire", "release", "effect"))
@@ -112,19 +107,8 @@ def _binding(op: Operation) -> tuple[Any, int] | None:
 def _stale(looks: list[Operation], grants: list[Operation]) -> list[Anomaly]:
     """Check that no linearizable lookup sees an epoch below one acknowledged before it began."""
     found: list[Anomaly] = []
-    grants = sorted(grants, key=lambda op: op.ended)
-    highest: dict[Any, Operation] = {}
-    at = 0
-    for op in looks:
-        while at < len(grants) and grants[at].ended < op.invoked:
-            grant = grants[at]
-            if grant.key not in highest or grant.result > highest[grant.key].result:
-                highest[grant.key] = grant
-            at += 1
-        before, seen = highest.get(op.key), _binding(op)
-        if op.level != "linearizable" or before is None or seen is None:
-            continue
-        if seen[1] < before.result:
+    for op, before in with_highest_grant(looks, grants):
+        if op.level == "linearizable" and (seen := _binding(op)) and seen[1] < before.result:
             text = f"{op.key!r}: {op.where} shows epoch {seen[1]} after {before.result} was bound"
             found.append(Anomaly("stale-binding", text, (before, op)))
     return found

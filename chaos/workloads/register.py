@@ -6,7 +6,7 @@ history grows too long to check.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check import models
@@ -43,7 +43,7 @@ class RegisterWorkload(Workload):
         if rng < 0.75:
             async with client.op("write", key, value, level="strong") as op:
                 receipt = await kv.put(key, value, timeout=CALL_S)
-                op.ok(witness=(receipt.term, receipt.index, receipt.revision))
+                op.ok(**self.position(receipt))
             return
         expected = client.here.get(key)
         async with client.op("cas", key, [expected, value], level="strong") as op:
@@ -52,7 +52,11 @@ class RegisterWorkload(Workload):
             except Refused:
                 op.ok(False)
             else:
-                op.ok(True, witness=(receipt.term, receipt.index, receipt.revision))
+                op.ok(True, **self.position(receipt))
+
+    def position(self, receipt: Any) -> dict[str, Any]:
+        """Return the fields of the history that place a write in the log."""
+        return {"witness": (receipt.term, receipt.index, receipt.revision)}
 
     def check(self, history: History) -> Verdict:
         return models.check("register", history)

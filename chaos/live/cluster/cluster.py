@@ -13,10 +13,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Literal, Self
 
-from quorate.chaos.live.cluster.links import Links, Pair, ProxyLinks
+from quorate.chaos.live.cluster.links import Links, ProxyLinks
 from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.child import COMMAND_S, Child, python_command
@@ -80,7 +79,7 @@ class LabCluster:
         self._network: Network = network
         self._on_event = on_event
         self._own_server = server is None and network == "toxiproxy"
-        self._server = server or ToxiproxyServer(log=folder / "toxiproxy.log")
+        self.server = server or ToxiproxyServer(log=folder / "toxiproxy.log")
         self._processes: dict[str, Child] = {}
         self._lives = dict.fromkeys(self.hosts, 0)
         self._joining = set(learners)
@@ -99,7 +98,7 @@ class LabCluster:
         (self.folder / "data").mkdir(exist_ok=True)
         try:
             if self._network == "toxiproxy":
-                await self._server.start()
+                await self.server.start()
             count = len(self.hosts)
             ports = free_ports(count * count)
             self.addresses = {h: f"127.0.0.1:{ports.pop()}" for h in self.hosts}
@@ -115,16 +114,11 @@ class LabCluster:
 
     def _make_links(self, ports: Sequence[int]) -> Links:
         if self._network == "toxiproxy":
-            return ProxyLinks(self._server, self.addresses, ports, self._bytes_carried)
+            return ProxyLinks(self.server, self.addresses, ports)
         kind = RelayLinks if self._network == "relay" else Links
-        return kind(self.addresses, self._bytes_carried)
+        return kind(self.addresses)
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        value: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self._end()
 
     async def _end(self) -> None:
@@ -143,7 +137,7 @@ class LabCluster:
             if self._links is not None and not self._own_server:
                 await self._links.close()
         if self._own_server:
-            await self._server.stop()
+            await self.server.stop()
 
     async def _add_learners(self) -> None:
         await self._together(self.start_host, self.learners)
@@ -170,10 +164,6 @@ class LabCluster:
         if self._links is None:
             raise LabError("the cluster was not started")
         return self._links
-
-    @property
-    def server(self) -> ToxiproxyServer:
-        return self._server
 
     @property
     def up(self) -> set[str]:
@@ -342,34 +332,22 @@ class LabCluster:
 
     async def statuses(self) -> dict[str, dict[str, Any]]:
         """Return the current status of each responsive host."""
+        return await self._ask_all("status")
+
+    async def _ask_all(self, do: str, **fields: Any) -> dict[str, dict[str, Any]]:
         found: dict[str, dict[str, Any]] = {}
 
         async def one(host: str) -> None:
             with suppress(ChildFailed):
-                found[host] = await self.order(host, "status", ASK_S)
+                found[host] = await self.order(host, do, ASK_S, **fields)
 
         await self._together(one, self.answering)
         return found
 
     async def look(self) -> dict[str, dict[str, Any]]:
-        """Return the counters of each responsive host; see `host_faults.look`."""
-        found: dict[str, dict[str, Any]] = {}
-
-        async def one(host: str) -> None:
-            with suppress(ChildFailed):
-                answer = await self.order(host, "fault", ASK_S, which="look")
-                if answer.get("ok"):
-                    found[host] = answer
-
-        await self._together(one, self.answering)
-        return found
-
-    async def _bytes_carried(self) -> Mapping[Pair, int]:
-        carried = dict.fromkeys(self.links.pairs, 0)
-        for host, seen in (await self.look()).items():
-            for peer, count in seen.get("heard", {}).items():
-                carried[str(peer), host] = int(count)
-        return carried
+        """Return the counters of each host that answers."""
+        answers = await self._ask_all("fault", which="look")
+        return {host: answer for host, answer in answers.items() if answer.get("ok")}
 
     async def leader(self, within_s: float = 5.0) -> str:
         """Return the host that claims leadership in the highest term. Raises `LabError`."""

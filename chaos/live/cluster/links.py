@@ -8,7 +8,7 @@ process.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final, Literal
@@ -21,8 +21,6 @@ from quorate.core.wire.ports import free_ports
 
 Pair = tuple[str, str]
 """(sender, receiver). The sender opens the connection."""
-Carried = Callable[[], Awaitable[Mapping[Pair, int]]]
-"""Returns the bytes received on each link."""
 Kind = Literal[
     "open",
     "black_hole",
@@ -35,10 +33,6 @@ Kind = Literal[
     "sliced",
     "limited",
 ]
-KINDS: Final[tuple[Kind, ...]] = (
-    *("open", "black_hole", "refused", "reset"),
-    *("slow", "stalled", "narrow", "congested", "sliced", "limited"),
-)
 BREAKING: Final = frozenset({"black_hole", "refused", "reset", "limited"})
 """Conditions that lose bytes. Removing one also closes the link's connections."""
 CUTTING: Final = frozenset({"refused", "reset"})
@@ -117,9 +111,8 @@ def proxy_name(pair: Pair) -> str:
 class Links:
     """Direct connections, which support no faults. Subclasses put something in between."""
 
-    def __init__(self, addresses: Mapping[str, str], carried: Carried | None = None) -> None:
+    def __init__(self, addresses: Mapping[str, str]) -> None:
         self._addresses = addresses
-        self._carried = carried
         self.pairs: tuple[Pair, ...] = tuple((a, b) for a in addresses for b in addresses if a != b)
         self._state: dict[Pair, Condition] = dict.fromkeys(self.pairs, OPEN)
         self._changing = asyncio.Lock()
@@ -187,10 +180,6 @@ class Links:
         """Restore the given links, or all links by default."""
         await self.apply(dict.fromkeys(self._state if pairs is None else pairs, OPEN))
 
-    async def carried(self) -> Mapping[Pair, int]:
-        """Return the bytes received on each link since its receiving host started."""
-        return {} if self._carried is None else await self._carried()
-
     async def _become(self, pair: Pair, wanted: Condition) -> None:
         """Record the condition of one link, and put it into effect."""
         raise UsageError(f"{type(self).__name__} does not support the condition {wanted.kind!r}")
@@ -207,13 +196,9 @@ class ProxyLinks(Links):
     """
 
     def __init__(
-        self,
-        server: ToxiproxyServer,
-        addresses: Mapping[str, str],
-        ports: Iterable[int],
-        carried: Carried | None = None,
+        self, server: ToxiproxyServer, addresses: Mapping[str, str], ports: Iterable[int]
     ) -> None:
-        super().__init__(addresses, carried)
+        super().__init__(addresses)
         self._server = server
         taken = iter(ports)
         self._proxies = {

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 
-from quorate.chaos.live.cluster.links import Carried, Condition, Links, Pair
+from quorate.chaos.live.cluster.links import Condition, Links, Pair
 
 READ_BYTES = 64 * 1024
 DELAYED_CHUNKS_MAX = 1024
@@ -41,10 +41,6 @@ class Relay:
         self._server = await asyncio.start_server(self._on_connection, "127.0.0.1", 0)
         self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
         return self.address
-
-    @property
-    def is_cut(self) -> bool:
-        return not self._open.is_set()
 
     def cut(self) -> None:
         """Block all traffic."""
@@ -126,10 +122,8 @@ async def _delayed(source: asyncio.StreamReader, delay_s: float) -> AsyncGenerat
 class RelayLinks(Links):
     """One relay per link. A link is either open or stalled, and always has the delay `delay_s`."""
 
-    def __init__(
-        self, addresses: Mapping[str, str], carried: Carried | None = None, delay_s: float = 0.0
-    ) -> None:
-        super().__init__(addresses, carried)
+    def __init__(self, addresses: Mapping[str, str], delay_s: float = 0.0) -> None:
+        super().__init__(addresses)
         self.relays = {pair: Relay(addresses[pair[1]], delay_s) for pair in self.pairs}
 
     @property

@@ -159,6 +159,8 @@ class Fault(ABC):
     cannot: ClassVar[str]
     needs: ClassVar[str] = ""
     """The feature that the workload must have: "agents", or "" for none."""
+    mark: ClassVar[str] = ""
+    """The label of the affected host in the picture. Defaults to `name`."""
     hosts_min: ClassVar[int] = 2
     """The smallest cluster to which the fault applies."""
 
@@ -181,9 +183,9 @@ class Fault(ABC):
         """Undo the fault. This method is idempotent."""
 
     @classmethod
-    @abstractmethod
     def draw(cls, hosts: Sequence[str]) -> Picture:
-        """Return an illustration of typical targets."""
+        """Return an example of the fault on these hosts."""
+        return Picture(tuple(hosts), {}, {hosts[0]: cls.mark or cls.name})
 
     @classmethod
     def picture(cls, hosts: Sequence[str] = ("a", "b", "c")) -> str:

@@ -69,6 +69,7 @@ class Membership(ActiveFault):
     """
 
     name = "membership"
+    mark = "removed, new"
     does = (
         "One host at a time, possibly the leader, hands over and leaves, is wiped, and is added "
         "as a new member."
@@ -156,10 +157,6 @@ class Membership(ActiveFault):
             return Shown(True, f"{self._removals} removed, {self.acts} of them re-added")
         return await super().shown(scene)
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, {hosts[0]: "removed, new"})
-
 
 class AgentMoves(ActiveFault):
     name = "agent-moves"
@@ -191,6 +188,7 @@ class AgentMoves(ActiveFault):
 
 class Drain(Fault):
     name = "drain"
+    mark = "drained"
     does = "Moves all agents off one host, and places none there until the fault ends."
     cannot = "A host that cannot complete the drain keeps its agents."
     needs = "agents"
@@ -225,7 +223,3 @@ class Drain(Fault):
             via = host if host in answering else answering[0]
             await scene.inject_fault(via, "undrain", drained=host)
         scene.cluster.inside.get(host, set()).discard("drain")
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, {hosts[0]: "drained"})

@@ -7,6 +7,7 @@ effect is measured with the hosts' own traffic counters.
 from __future__ import annotations
 
 from abc import abstractmethod
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, ClassVar
@@ -62,6 +63,7 @@ def effect(kind: str, before: Mapping[str, float], now: Mapping[str, float], siz
 class LinkFault(Fault):
     """A fault that applies a condition to a fixed set of links."""
 
+    cannot = NO_PACKETS
     needs_all: ClassVar[bool] = True
     """Whether half of the links must show the effect. Otherwise, one is enough."""
 
@@ -133,10 +135,7 @@ class LinkFault(Fault):
 
 def _touched_most(changes: Mapping[Pair, Condition]) -> list[str]:
     """Return the hosts with the most changed links."""
-    counts: dict[str, int] = {}
-    for pair in changes:
-        for host in pair:
-            counts[host] = counts.get(host, 0) + 1
+    counts = Counter(host for pair in changes for host in pair)
     most = max(counts.values())
     return sorted(host for host, count in counts.items() if count == most)
 
@@ -147,7 +146,6 @@ def _touched_most(changes: Mapping[Pair, Condition]) -> list[str]:
 class Halves(LinkFault):
     name = "halves"
     does = "Partitions the hosts into two groups."
-    cannot = NO_PACKETS
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
@@ -157,7 +155,6 @@ class Halves(LinkFault):
 class Isolate(LinkFault):
     name = "isolate"
     does = "Partitions one host from all others, in both directions."
-    cannot = NO_PACKETS
     wants = "often"
 
     @classmethod
@@ -174,7 +171,6 @@ class IsolateLeader(Isolate):
 class MajorityRing(LinkFault):
     name = "majority-ring"
     does = "Every host reaches a majority, but no two hosts reach the same one."
-    cannot = NO_PACKETS
     hosts_min = 3
 
     @classmethod
@@ -185,7 +181,6 @@ class MajorityRing(LinkFault):
 class Bridge(LinkFault):
     name = "bridge"
     does = "Partitions the hosts into two groups, with one host in both."
-    cannot = NO_PACKETS
     hosts_min = 3
 
     @classmethod
@@ -207,7 +202,6 @@ class OneWay(LinkFault):
 class NonTransitive(LinkFault):
     name = "non-transitive"
     does = "Two hosts cannot reach each other, but reach all others."
-    cannot = NO_PACKETS
     hosts_min = 3
 
     @classmethod
@@ -294,7 +288,6 @@ class Flapping(ActiveFault):
 class AroundOne(LinkFault):
     """A condition on every link from and to one host."""
 
-    cannot = NO_PACKETS
     wants = "often"
     condition: ClassVar[Condition]
 
@@ -303,21 +296,15 @@ class AroundOne(LinkFault):
         return dict.fromkeys(partitions.around(leader, hosts), cls.condition)
 
 
-class OneLink(LinkFault):
-    """Drops all traffic between two hosts."""
-
-    cannot = NO_PACKETS
+class BlackHole(LinkFault):
+    name = "black-hole"
+    does = "Drops all traffic between two hosts, but leaves their connections open."
     wants = "often"
 
     @classmethod
     def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         other = rng.choice([host for host in hosts if host != leader])
         return dict.fromkeys(partitions.between([leader], [other]), HOLE)
-
-
-class BlackHole(OneLink):
-    name = "black-hole"
-    does = "Drops all traffic between two hosts, but leaves their connections open."
 
 
 class Refuse(AroundOne):
@@ -354,8 +341,6 @@ class CutAfter(AroundOne):
 
 class Everywhere(LinkFault):
     """A condition on all links."""
-
-    cannot = NO_PACKETS
 
     @classmethod
     def condition_of(cls, rng: Random) -> Condition:

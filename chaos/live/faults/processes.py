@@ -42,10 +42,6 @@ class Kill(Fault):
         for host in self.affected.hosts:
             await scene.cluster.start_host(host)
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, {hosts[0]: cls.name})
-
 
 class Stop(Kill):
     name = "stop"
@@ -58,6 +54,7 @@ class Stop(Kill):
 
 class Pause(Fault):
     name = "pause"
+    mark = "SIGSTOP"
     does = "Pauses one host with SIGSTOP until the fault ends. Its connections stay open."
     cannot = "The host's clocks keep running, whereas suspending a machine stops one of them."
 
@@ -77,10 +74,6 @@ class Pause(Fault):
     async def end(self, scene: Scene) -> None:
         for host in self.affected.hosts:
             scene.cluster.resume(host)
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, {hosts[0]: "SIGSTOP"})
 
 
 class RestartAll(Fault):

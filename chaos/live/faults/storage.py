@@ -6,12 +6,11 @@ disk and clock are unaffected. When a fault ends, a host that stopped because of
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, ClassVar
+from typing import Any
 
 from quorate.chaos.live.faults.fault import Fault, Scene, Shown
-from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
 
 SLOW_MS = (50, 800)
@@ -24,9 +23,6 @@ NOT_THE_DISK = (
 
 class Inside(Fault):
     """An in-process fault that lasts until it is healed."""
-
-    which: ClassVar[str]
-    mark: ClassVar[str]
 
     def __init__(self) -> None:
         super().__init__()
@@ -43,8 +39,8 @@ class Inside(Fault):
         look = await scene.cluster.look()
         self._affected_before = int(look.get(host, {}).get("commits_hurt", 0))
         details = {name: value for name, value in self.affected.facts.items() if name != "life"}
-        scene.cluster.inside.setdefault(host, set()).add(self.which)
-        await scene.inject_fault(host, self.which, **details)
+        scene.cluster.inside.setdefault(host, set()).add(self.name)
+        await scene.inject_fault(host, self.name, **details)
         return self.affected.told()
 
     async def shown(self, scene: Scene) -> Shown:
@@ -61,17 +57,12 @@ class Inside(Fault):
             if host in cluster.up and cluster.lives(host) == self.affected.facts.get("life"):
                 with suppress(LabError):  # a host that is just stopping is restarted below
                     await scene.inject_fault(host, "heal")
-            cluster.inside.get(host, set()).discard(self.which)
+            cluster.inside.get(host, set()).discard(self.name)
             await cluster.start_host(host)
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, {hosts[0]: cls.mark})
 
 
 class DiskFull(Inside):
     name = "disk-full"
-    which = "disk-full"
     mark = "no space"
     does = "Fails every commit of one host for lack of disk space."
     cannot = NOT_THE_DISK
@@ -79,7 +70,6 @@ class DiskFull(Inside):
 
 class FsyncFails(Inside):
     name = "fsync-fails"
-    which = "fsync-fails"
     mark = "fsync fails"
     does = "Fails a commit of one host after its pages are written. The host must then stop."
     cannot = NOT_THE_DISK
@@ -87,7 +77,6 @@ class FsyncFails(Inside):
 
 class FsyncSlow(Inside):
     name = "fsync-slow"
-    which = "fsync-slow"
     mark = "slow disk"
     does = "Every commit of one host takes 50 to 800 ms longer."
     cannot = NOT_THE_DISK
@@ -98,7 +87,6 @@ class FsyncSlow(Inside):
 
 class ClockJump(Inside):
     name = "clock-jump"
-    which = "clock-jump"
     mark = "wall clock"
     does = "Shifts one host's wall clock by 2 s, a minute or an hour, in either direction."
     cannot = "The monotonic clock and the clocks of other processes do not jump."

@@ -96,9 +96,9 @@ class ToxiproxyApi:
     Any call can raise `ToxiproxyError`, or `ToxiproxyHung` after `deadline_s`.
     """
 
-    def __init__(self, address: str, *, deadline_s: float = DEADLINE_S) -> None:
+    def __init__(self, address: str) -> None:
         self.address = address
-        self.deadline_s = deadline_s
+        self.deadline_s = DEADLINE_S
         self._session: aiohttp.ClientSession | None = None
 
     async def close(self) -> None:
@@ -112,14 +112,6 @@ class ToxiproxyApi:
         """Return the server's version. Older servers reply with plain text."""
         answer = await self._call("GET", "/version")
         return answer.strip() if isinstance(answer, str) else str(answer["version"])
-
-    async def metrics(self) -> str:
-        """Return the metrics in the Prometheus text format."""
-        return str(await self._call("GET", "/metrics"))
-
-    async def reset(self) -> None:
-        """Enable all proxies and remove all toxics."""
-        await self._call("POST", "/reset")
 
     # --- proxies ----------------------------------------------------------------------------------
 
@@ -148,10 +140,6 @@ class ToxiproxyApi:
         await self._call("DELETE", f"/proxies/{_safe(name)}")
 
     # --- toxics -----------------------------------------------------------------------------------
-
-    async def toxics(self, proxy: str) -> tuple[Toxic, ...]:
-        found = cast("list[Any]", await self._call("GET", f"/proxies/{_safe(proxy)}/toxics"))
-        return tuple(_toxic(body) for body in found)
 
     async def add_toxic(self, proxy: str, toxic: Toxic) -> Toxic:
         path = f"/proxies/{_safe(proxy)}/toxics"

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 
 from quorate.chaos.live.toxiproxy.api import Proxy, ToxiproxyApi, ToxiproxyError, ToxiproxyHung
@@ -43,7 +43,7 @@ class ToxiproxyServer:
         self._log = log
         self._process: asyncio.subprocess.Process | None = None
         self._api: ToxiproxyApi | None = None
-        self._wanted: dict[str, Proxy] = {}
+        self.wanted: dict[str, Proxy] = {}
         self._reviving = asyncio.Lock()
 
     @property
@@ -88,11 +88,15 @@ class ToxiproxyServer:
         [port] = free_ports(1)
         self.address = f"127.0.0.1:{port}"
         command = [str(self._binary), "-host", "127.0.0.1", "-port", str(port), "-proxy-metrics"]
-        if self._log is None:
-            self._process = await self._spawn(command, asyncio.subprocess.DEVNULL)
-        else:
-            with self._log.open("ab") as log:
-                self._process = await self._spawn(command, log)
+        with (self._log or Path(os.devnull)).open("ab") as log:
+            self._process = await asyncio.create_subprocess_exec(
+                *command,
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=log,
+                stderr=asyncio.subprocess.STDOUT,
+                start_new_session=True,
+                preexec_fn=die_with_parent,
+            )
         self._api = ToxiproxyApi(self.address)
         try:
             async with asyncio.timeout(START_S):
@@ -100,17 +104,6 @@ class ToxiproxyServer:
         except TimeoutError:
             text = f"the Toxiproxy server did not answer within {START_S:g} s at {self.address}"
             raise ToxiproxyHung(text) from None
-
-    @staticmethod
-    async def _spawn(command: list[str], output: object) -> asyncio.subprocess.Process:
-        return await asyncio.create_subprocess_exec(
-            *command,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=output,  # pyright: ignore[reportArgumentType]  # a file or a constant
-            stderr=asyncio.subprocess.STDOUT,
-            start_new_session=True,
-            preexec_fn=die_with_parent,
-        )
 
     async def _answered(self) -> None:
         while True:
@@ -129,26 +122,12 @@ class ToxiproxyServer:
                 return
             await asyncio.sleep(ASK_AGAIN_S)
 
-    async def healthy(self) -> bool:
-        """Return whether the server responds within its deadline."""
-        if not self.alive:
-            return False
-        try:
-            await self.api.version()
-        except ToxiproxyError:
-            return False
-        return True
-
     def remember(self, proxy: Proxy) -> None:
         """Record a proxy's intended state, including its toxics."""
-        self._wanted[proxy.name] = proxy
+        self.wanted[proxy.name] = proxy
 
     def forget(self, name: str) -> None:
-        self._wanted.pop(name, None)
-
-    @property
-    def wanted(self) -> dict[str, Proxy]:
-        return dict(self._wanted)
+        self.wanted.pop(name, None)
 
     async def revive(self) -> None:
         """Replace the server and recreate the recorded proxies. This closes all connections.
@@ -162,7 +141,7 @@ class ToxiproxyServer:
             await self.stop()
             await self.start()
             self.revivals += 1
-            proxies = list(self._wanted.values())
+            proxies = list(self.wanted.values())
             if proxies:
                 off = [Proxy(p.name, p.listen, p.upstream, False) for p in proxies]
                 await self.api.populate(off)
@@ -196,10 +175,5 @@ class ToxiproxyServer:
         await self.start()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        value: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.stop()
