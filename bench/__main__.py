@@ -77,7 +77,7 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser().parse_args(given)
     try:
         if options.do == "tradeoffs":
-            return tradeoffs.main(options, _say)
+            return tradeoffs.main(options, _echo)
         if options.do == "compare":
             before, after = results_file.read(options.before), results_file.read(options.after)
             print(as_text(compare(before, after)))
@@ -134,10 +134,10 @@ def _run(options: argparse.Namespace, command: str) -> int:
         seconds=options.seconds, repetitions=options.repetitions
     )
     questions, systems = _questions(options.only), options.systems or list(NAMES)
-    _say(_estimated(plan, questions, systems))
+    _echo(_estimated(plan, questions, systems))
     for name in dict.fromkeys(options.systems or ()):
         if why := _why_left_out(plan, questions, name):
-            _say(f"{name} is not measured: {why}")
+            _echo(f"{name} is not measured: {why}")
     result = until_interrupted(
         run(
             plan=plan,
@@ -145,7 +145,7 @@ def _run(options: argparse.Namespace, command: str) -> int:
             systems=systems,
             data=options.data,
             command=command,
-            say=_say,
+            echo=_echo,
         )
     )
     print(as_text(report(result)))
@@ -191,7 +191,7 @@ def _questions(only: list[str] | None) -> list[str]:
     return [name for name in QUESTIONS if name in wanted]
 
 
-def _say(text: str) -> None:
+def _echo(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 

@@ -60,7 +60,7 @@ def main(arguments: list[str] | None = None) -> int:
         systems=SYSTEMS,
         data=None,
         command=COMMAND,
-        say=partial(print, file=sys.stderr, flush=True),
+        echo=partial(print, file=sys.stderr, flush=True),
         asks=QUESTIONS | {"tradeoffs": partial(tradeoffs.ask, TRADEOFFS)},
     )
     result = until_interrupted(running, precise_loop)

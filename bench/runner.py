@@ -44,7 +44,7 @@ async def run(
     systems: list[str],
     data: Path | None,
     command: str,
-    say: Callable[[str], None],
+    echo: Callable[[str], None],
     asks: Mapping[str, Ask] = QUESTIONS,
 ) -> dict[str, Any]:
     """Run the benchmarks, which `asks` has by name, and return the result document.
@@ -70,15 +70,15 @@ async def run(
         "interrupted": False,
     }
     try:
-        questions = _possible(questions, result, say)
-        here = await _systems_here(systems, questions, result, say)
+        questions = _possible(questions, result, echo)
+        here = await _systems_here(systems, questions, result, echo)
         ops = {op_of(question) for question in questions if about_agents(question)}
-        agents = await _agent_systems_here(systems, ops, result, say)
+        agents = await _agent_systems_here(systems, ops, result, echo)
         for n in plan.in_flight:
             result["overhead_ns"][str(n)] = await overhead_ns(n, min(0.3, plan.seconds))
         rng = random.Random(SEED)
         context = Context(
-            *(plan, here, agents, folder, say, rng, result["results"], result["sync_us"]),
+            *(plan, here, agents, folder, echo, rng, result["results"], result["sync_us"]),
             lost=result["lost"],
         )
         await _ask_all(context, {name: asks[name] for name in questions}, result)
@@ -119,7 +119,7 @@ def exit_code(result: dict[str, Any]) -> int:
 
 
 def _possible(
-    questions: list[str], result: dict[str, Any], say: Callable[[str], None]
+    questions: list[str], result: dict[str, Any], echo: Callable[[str], None]
 ) -> list[str]:
     """Return the benchmarks that can run here, and record in the result why another cannot."""
     proxied = [question for question in questions if question in ("delays", "overload")]
@@ -129,7 +129,7 @@ def _possible(
     except Missing as missing:
         for question in proxied:
             result["results"][question] = {"missing": str(missing), "rows": []}
-            say(f"{question} is skipped: {missing}")
+            echo(f"{question} is skipped: {missing}")
         return [question for question in questions if question not in proxied]
     return questions
 
@@ -142,12 +142,12 @@ async def _ask_all(context: Context, asks: Mapping[str, Ask], result: dict[str, 
                 await ask(context)
         except Exception as error:
             result["failed"][question] = f"{type(error).__name__}: {error}"
-            context.say(f"{question} FAILED: {type(error).__name__}: {error}")
+            context.echo(f"{question} FAILED: {type(error).__name__}: {error}")
         result.setdefault("seconds_each", {})[question] = round(time.monotonic() - began)
 
 
 async def _systems_here(
-    names: list[str], questions: list[str], result: dict[str, Any], say: Callable[[str], None]
+    names: list[str], questions: list[str], result: dict[str, Any], echo: Callable[[str], None]
 ) -> list[type[System]]:
     """Return the available systems, and record in the result why the others are missing."""
     here: list[type[System]] = []
@@ -155,7 +155,7 @@ async def _systems_here(
         kind = SYSTEMS.get(name)
         if kind is None or not any(measures(question, kind) for question in questions):
             continue
-        if not await _is_here(kind, result, say):
+        if not await _is_here(kind, result, echo):
             continue
         here.append(kind)
         result["systems"][name] = {
@@ -168,13 +168,13 @@ async def _systems_here(
 
 
 async def _agent_systems_here(
-    names: list[str], ops: set[str], result: dict[str, Any], say: Callable[[str], None]
+    names: list[str], ops: set[str], result: dict[str, Any], echo: Callable[[str], None]
 ) -> list[type[AgentSystem]]:
     """Like `_systems_here`, for agents. A system of both kinds has one entry in the result."""
     here: list[type[AgentSystem]] = []
     for name in names:
         kind = AGENT_SYSTEMS.get(name)
-        if kind is None or ops.isdisjoint(kind.ops) or not await _is_here(kind, result, say):
+        if kind is None or ops.isdisjoint(kind.ops) or not await _is_here(kind, result, echo):
             continue
         here.append(kind)
         row = result["systems"].setdefault(
@@ -186,13 +186,13 @@ async def _agent_systems_here(
 
 
 async def _is_here(
-    kind: type[System | AgentSystem], result: dict[str, Any], say: Callable[[str], None]
+    kind: type[System | AgentSystem], result: dict[str, Any], echo: Callable[[str], None]
 ) -> bool:
     try:
         await asyncio.to_thread(kind.check)
     except Missing as missing:
         result["systems"][kind.name] = {"missing": str(missing)}
-        say(f"{kind.name} is not measured: {missing}")
+        echo(f"{kind.name} is not measured: {missing}")
         return False
     return True
 

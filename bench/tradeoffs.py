@@ -96,19 +96,19 @@ def command_of(settings: Settings) -> str:
     return " ".join(["quorate bench", NAME, *changed])
 
 
-def main(options: argparse.Namespace, say: Callable[[str], None]) -> int:
-    """Run the command, and return its exit code. `say` receives progress and errors.
+def main(options: argparse.Namespace, echo: Callable[[str], None]) -> int:
+    """Run the command, and return its exit code. `echo` receives progress and errors.
 
     Raises:
         NotWritten: A file could not be written. The table has been printed by then.
     """
     settings = Settings(**{option.name: getattr(options, option.name) for option in OPTIONS})
     if problem := _problem(settings, options.data, options.out):
-        say(problem)
+        echo(problem)
         return 2
     if not plots.available():
-        say(f"only the table will be made, because {plots.HOW_TO_INSTALL}")
-    say(f"measuring on {settings.hosts} host processes, for about {settings.duration_s():.0f} s")
+        echo(f"only the table will be made, because {plots.HOW_TO_INSTALL}")
+    echo(f"measuring on {settings.hosts} host processes, for about {settings.duration_s():.0f} s")
     plan = dataclasses.replace(
         FULL, mode=NAME, seconds=settings.seconds, repetitions=settings.repetitions, in_flight=()
     )
@@ -118,14 +118,14 @@ def main(options: argparse.Namespace, say: Callable[[str], None]) -> int:
         systems=["quorate"],
         data=options.data,
         command=command_of(settings),
-        say=say,
+        echo=echo,
         asks={NAME: functools.partial(ask, settings)},
     )
     result = until_interrupted(running, precise_loop)
     if NAME in result["results"]:
-        _show(result, options.out, say, as_json=options.json)
+        _show(result, options.out, echo, as_json=options.json)
     elif result["interrupted"]:
-        say("interrupted: the hosts were stopped and their data was removed")
+        echo("interrupted: the hosts were stopped and their data was removed")
     return exit_code(result)
 
 
@@ -146,13 +146,13 @@ def _problem(settings: Settings, data: Path | None, out: Path) -> str | None:
     return None
 
 
-def _show(result: dict[str, Any], out: Path, say: Callable[[str], None], *, as_json: bool) -> None:
+def _show(result: dict[str, Any], out: Path, echo: Callable[[str], None], *, as_json: bool) -> None:
     found = result["results"][NAME]
     print(results_file.as_json(result) if as_json else as_text(report.blocks(found)), flush=True)
     if was_busy(result["machine"]):
-        say("NOISY: the machine was not idle when the run began.")
+        echo("NOISY: the machine was not idle when the run began.")
     results_file.write(out / f"{NAME}.json", result)
-    say(f"result: {out / NAME}.json")
+    echo(f"result: {out / NAME}.json")
     if plots.available():
         from quorate.bench.plots import style, tradeoff
         from quorate.bench.plots.write import save
@@ -160,4 +160,4 @@ def _show(result: dict[str, Any], out: Path, say: Callable[[str], None], *, as_j
         figure = style.drawn(tradeoff.picture, result["results"])
         assert figure is not None
         save(figure, out, NAME)
-        say(f"picture: {out / NAME}.png (and .svg)")
+        echo(f"picture: {out / NAME}.png (and .svg)")

@@ -36,5 +36,5 @@ async def run(**options: Any) -> RunResult:
     from quorate.chaos.live.runner.progress import quiet
     from quorate.chaos.live.runner.runner import run as run_one
 
-    say = options.pop("say", quiet)
-    return await run_one(RunOptions(**options), say)
+    echo = options.pop("say", quiet)
+    return await run_one(RunOptions(**options), echo)

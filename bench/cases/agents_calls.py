@@ -83,7 +83,7 @@ def recorder(
     def record(system: str, case: str, load: Load, cpu_us_per_op: float) -> None:
         loads.setdefault((system, case), []).append(load)
         cpu.setdefault((system, case), []).append(cpu_us_per_op)
-        context.say(f"{benchmark} {system}: {case}: {load.ops_per_s:,.0f}/s")
+        context.echo(f"{benchmark} {system}: {case}: {load.ops_per_s:,.0f}/s")
         keys = [(kind.name, each.name) for each in cases for kind in context.agent_systems]
         context.found[benchmark] = [
             row(*key, loads[key]) | {"cpu_us_per_op": median(cpu[key])}

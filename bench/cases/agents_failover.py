@@ -89,7 +89,7 @@ async def _kill(context: Context, system: AgentSystem, number: int) -> dict[str,
         "errors": [one["errors"] for one in seen],
     }
     shown = summary(times)
-    context.say(
+    context.echo(
         f"agents {system.name}: kill {number + 1}: {len(times)} agents back after p50 "
         f"{shown['median']:.0f} ms, p99 {shown['p99']:.0f} ms; {row['missing']} not, "
         f"{row['lost']} lost updates"
@@ -133,7 +133,7 @@ async def _drain(context: Context, system: AgentSystem, number: int) -> dict[str
         "lost": sum(one["lost"] for one in seen),
         "errors": [one["errors"] for one in seen],
     }
-    context.say(
+    context.echo(
         f"agents {system.name}: drain {number + 1}: {row['agents']} agents in {took_s:.2f} s, "
         f"{failed} failed calls"
     )

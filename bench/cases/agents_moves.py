@@ -49,7 +49,7 @@ async def _one(context: Context, system: AgentSystem, where: str) -> dict[str, A
     if held != STATE_BYTES:
         raise ChildFailed(f"the agent held {held} bytes, not {STATE_BYTES}")
     pauses = summary([ns / 1e6 for ns in done["pause_ns"]])
-    context.say(
+    context.echo(
         f"agents {system.name}: {moves} moves, 1 MB in {where}: pause p50 "
         f"{pauses['median']:.1f} ms, p99 {pauses['p99']:.1f} ms"
     )

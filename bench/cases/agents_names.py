@@ -39,7 +39,7 @@ async def _one(context: Context, system: AgentSystem) -> dict[str, Any]:
     before = {host: await system.memory(host) for host in hosts}
     started_s = await _spawn(system, count, wakes=False)
     answered_s = await _spawn(system, count, wakes=True)
-    context.say(
+    context.echo(
         f"agents {system.name}: {count:,} named agents started in {started_s:.1f} s, each asked "
         f"once in {answered_s:.1f} s"
     )
@@ -56,7 +56,7 @@ async def _one(context: Context, system: AgentSystem) -> dict[str, Any]:
         **bytes_per_item(count, before, after, "passive_"),
     }
     load = Load.from_json(await _look_up(context, system, count))
-    context.say(
+    context.echo(
         f"agents {system.name}: {row['passive_bytes_host_max']:,.0f} bytes per passive agent on a "
         f"host, {load.ops_per_s:,.0f} look-ups/s"
     )

@@ -40,7 +40,7 @@ class Context:
     agent_systems: list[type[AgentSystem]]
     """The agent systems to measure, quorate first."""
     folder: Path
-    say: Callable[[str], None]
+    echo: Callable[[str], None]
     """Reports progress to the user."""
     rng: random.Random
     found: dict[str, Any] = field(default_factory=dict[str, Any])
@@ -91,7 +91,7 @@ class Context:
             # Results are published, so a traceback with local paths goes only to the terminal.
             text = str(error).rstrip()
             self.lost[kind.name] = text.splitlines()[-1] if '  File "' in text else text
-            self.say(f"{kind.name} is skipped: {error}")
+            self.echo(f"{kind.name} is skipped: {error}")
             if isinstance(error, DidNotStart):
                 self.systems = [each for each in self.systems if each is not kind]
                 self.agent_systems = [each for each in self.agent_systems if each is not kind]

@@ -50,7 +50,7 @@ async def _one(context: Context, group: RaftGroup, wanted_bytes: int) -> dict[st
     )
     leader = await group.leader()
     term = (await group.status(leader))["term"]
-    context.say(f"catch_up: {wanted_bytes / 1e6:,.0f} MB written in {fill['seconds']:.1f} s")
+    context.echo(f"catch_up: {wanted_bytes / 1e6:,.0f} MB written in {fill['seconds']:.1f} s")
     began = time.monotonic()
     traffic = asyncio.create_task(_traffic(group, leader))
     try:
@@ -61,7 +61,7 @@ async def _one(context: Context, group: RaftGroup, wanted_bytes: int) -> dict[st
         traffic.cancel()
         loads = await asyncio.gather(traffic, return_exceptions=True)
     after = (await group.status(await group.leader()))["term"]
-    context.say(f"catch_up: {caught_up_s:.1f} s, {after - term} elections")
+    context.echo(f"catch_up: {caught_up_s:.1f} s, {after - term} elections")
     latency = loads[0] if isinstance(loads[0], Load) else Load()
     return {
         "behind_bytes": wanted_bytes,

@@ -27,7 +27,7 @@ async def ask(context: Context) -> None:
             for name, each in loads.items():
                 row = {"system": name, "case": "task", "in_flight": callers} | summary_of(each)
                 context.found.setdefault("celery", []).append(row)
-                context.say(f"celery: {name}, {callers}: {row['ops_per_s']:,.0f}/s")
+                context.echo(f"celery: {name}, {callers}: {row['ops_per_s']:,.0f}/s")
             if len(loads) == 2:
                 ours, theirs = loads[CeleryOnQuorate.name], loads[Celery.name]
                 context.figures[key] = paired.ratio(paired.rates(ours), paired.rates(theirs))

@@ -49,7 +49,7 @@ async def ask(context: Context) -> None:
                     for name, drive in drives.items():
                         load = await drive(work)
                         loads.setdefault((name, work.name), []).append(load)
-                        context.say(f"clients {name}: {work.name}: {load.ops_per_s:,.0f}/s")
+                        context.echo(f"clients {name}: {work.name}: {load.ops_per_s:,.0f}/s")
                         _publish(context, asked, loads)
 
 

@@ -60,7 +60,7 @@ async def ask(context: Context) -> None:
                     if case.call == "eventual writes" and case.in_flight == MANY:
                         behind.setdefault(key, []).append(await group.even())
                     context.found["delays"] = {"rows": rows(loads, behind)}
-                context.say(f"delays: {delay_ms} ms one way is done")
+                context.echo(f"delays: {delay_ms} ms one way is done")
 
 
 async def _one(context: Context, group: ProbeGroup, case: Case) -> Load:

@@ -54,7 +54,7 @@ async def ask(context: Context) -> None:
                     each = await _one(context, group, BY_NAME[name], in_flight)
                     found.setdefault((name, in_flight), []).append(each)
                     context.found["bytes"] = result(found, idle, context.plan.counted_ops)
-                context.say(f"bytes: {name}: {each.network:,.0f} sent with {MANY:,} in flight")
+                context.echo(f"bytes: {name}: {each.network:,.0f} sent with {MANY:,} in flight")
 
 
 async def _one(context: Context, group: ProbeGroup, call: Call, in_flight: int) -> Bytes:

@@ -25,7 +25,7 @@ async def ask(context: Context) -> None:
     async with context.running(RaftGroup) as group:
         for _ in range(context.plan.kills):
             times_ms.append(await _one(group, context.rng.random() * PHASE_S))
-            context.say(f"failover {len(times_ms)}/{context.plan.kills}: {times_ms[-1]:.0f} ms")
+            context.echo(f"failover {len(times_ms)}/{context.plan.kills}: {times_ms[-1]:.0f} ms")
             context.found["failover"] = {"kills": len(times_ms), "ms": summary(times_ms)}
 
 

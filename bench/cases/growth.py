@@ -94,7 +94,7 @@ async def writes_of(context: Context, group: GrowthGroup, found: dict[str, Any])
         "error": one["error"] or many["error"],
     }
     found["hosts"].append(row)
-    context.say(
+    context.echo(
         f"growth: {row['voters']} voters, {row['learners']} learners: "
         f"{row['one_p50_us'] / 1000:.2f} ms, {row['ops_per_s']:,.0f}/s"
     )
@@ -116,7 +116,7 @@ async def grow(context: Context, group: GrowthGroup, thing: Thing, found: dict[s
                 f"{free / 1e9:.1f} GB are free"
             )
             found["not_taken"].append(text)
-            context.say(f"growth: not taken: {text}")
+            context.echo(f"growth: not taken: {text}")
             return
         seconds = await group.fill(
             thing.name, have, size - have, in_flight=FILL_IN_FLIGHT, value_bytes=VALUE_BYTES
@@ -132,7 +132,7 @@ async def grow(context: Context, group: GrowthGroup, thing: Thing, found: dict[s
         for op, in_flight in thing.uses:
             row = await _measured(context, group, host, op, in_flight, size)
             found["rows"].append({"thing": thing.name, "filled_per_s": per_s, **row, **more})
-            context.say(
+            context.echo(
                 f"growth: {size:,} {thing.name}: {op}: {row['cpu_us_per_op']:.2f} us of processor, "
                 f"{row['ops_per_s']:,.0f}/s"
             )

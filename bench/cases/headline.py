@@ -176,7 +176,9 @@ def _record(context: Context, loads: dict[Case, list[Load]]) -> None:
             used_us = 1e6 * sum(load.cpu_s for load in each)
             summary["cpu_us_per_op"] = divided(used_us, sum(load.calls for load in each))
         context.found.setdefault("headline", []).append(row | summary)
-        context.say(f"headline: {', '.join(map(str, row.values()))}: {summary['ops_per_s']:,.0f}/s")
+        context.echo(
+            f"headline: {', '.join(map(str, row.values()))}: {summary['ops_per_s']:,.0f}/s"
+        )
     for name, (above, below, figures) in RATIOS.items():
         if above in loads and below in loads:
             context.figures[name] = paired.ratio(figures(loads[above]), figures(loads[below]))

@@ -41,7 +41,7 @@ async def ask(context: Context) -> None:
             await group.links.heal()
             times_s.append(await group.even(healed_ns, before))
             await group.same_content()
-            context.say(f"heal {n + 1}: converged after {times_s[-1]:.2f} s")
+            context.echo(f"heal {n + 1}: converged after {times_s[-1]:.2f} s")
             context.found["heal"] = {
                 "heals": len(times_s),
                 "cut_s": context.plan.cut_s,

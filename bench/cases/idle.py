@@ -43,7 +43,7 @@ async def ask(context: Context) -> None:
                     "anonymous_mb_max": max(row["anonymous"] for row in memory.values()),
                 }
             )
-            context.say(
+            context.echo(
                 f"idle {kind.name}: {rows[-1]['cpu_percent_max']:.2f} % processor, "
                 f"{rows[-1]['rss_mb_max']:.0f} MB"
             )

@@ -57,7 +57,7 @@ async def ask(context: Context) -> None:
                 found[f"lag_p{percent}_ms"] = lag.percentile(percent) / 1e6
                 found[f"write_p{percent}_ms"] = acknowledged.percentile(percent) / 1e6
             context.found["lag"] = found
-            context.say(
+            context.echo(
                 f"lag at {plan.lag_per_s:,}/s: p50 {found['lag_p50_ms']:.1f} ms, "
                 f"p99 {found['lag_p99_ms']:.1f} ms"
             )

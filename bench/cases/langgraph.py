@@ -32,7 +32,7 @@ async def ask(context: Context) -> None:
                 used_s, steps = sum(load.cpu_s for load in each), sum(load.ops for load in each)
                 row["cpu_us_per_op"] = used_s * 1e6 / steps
                 context.found.setdefault("langgraph", []).append(row)
-                context.say(f"{name}: {case}: {row['ops_per_s']:,.0f} steps/s")
+                context.echo(f"{name}: {case}: {row['ops_per_s']:,.0f} steps/s")
             if {LangGraphClient.name, LangGraphPostgres.name} <= set(loads):
                 ours, theirs = loads[LangGraphClient.name], loads[LangGraphPostgres.name]
                 context.figures[key] = paired.ratio(paired.rates(ours), paired.rates(theirs))

@@ -99,13 +99,13 @@ async def ask(context: Context) -> None:
                 loads.setdefault(("quorate", case.name), []).append(load)
                 for name, value in extra.items():
                     more.setdefault(case.name, {}).setdefault(name, []).append(value)
-                context.say(f"levels: {case.name}: {load.ops_per_s:,.0f}/s")
+                context.echo(f"levels: {case.name}: {load.ops_per_s:,.0f}/s")
                 _publish(context, loads, more, median(cost))
         async with context.fresh_folder("lmdb-alone") as folder:
             for alone in ALONE:
                 load = await _alone(context, folder, alone)
                 loads.setdefault(("py-lmdb", alone.name), []).append(load)
-                context.say(f"levels: py-lmdb alone, {alone.name}: {load.ops_per_s:,.0f}/s")
+                context.echo(f"levels: py-lmdb alone, {alone.name}: {load.ops_per_s:,.0f}/s")
                 _publish(context, loads, more, median(cost))
 
 

@@ -46,7 +46,7 @@ async def ask(context: Context) -> None:
         for factor in plan.overload_factors:
             load = await _load(context, operation, plan.overload_warmup_s, per_s=factor * capacity)
             rows.append({"operation": operation, "factor": factor, **relative_to(capacity, load)})
-            context.say(f"overload: {operation}, {factor:g} times: {load['ops_per_s']:,.0f}/s")
+            context.echo(f"overload: {operation}, {factor:g} times: {load['ops_per_s']:,.0f}/s")
 
 
 async def _load(context: Context, operation: str, warmup_s: float, **fields: float) -> Any:

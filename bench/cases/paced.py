@@ -39,7 +39,7 @@ async def ask(context: Context) -> None:
                             for (one, share), each in stretches.items()
                         ]
                     }
-                context.say(f"paced: {call.name} of {most_per_s[call]:,.0f}/s are done")
+                context.echo(f"paced: {call.name} of {most_per_s[call]:,.0f}/s are done")
 
 
 async def _most_per_s(context: Context, group: ProbeGroup, call: Call) -> float:

@@ -46,7 +46,7 @@ async def ask(context: Context) -> None:
                 "per_s": CALLS_PER_S,
                 "rows": rows(trials),
             }
-            context.say(f"partition {n + 1}: isolated the {cut} and healed")
+            context.echo(f"partition {n + 1}: isolated the {cut} and healed")
 
 
 async def next_minority(group: ProbeGroup, n: int) -> tuple[str, list[str]]:

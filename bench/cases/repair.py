@@ -28,7 +28,7 @@ async def ask(context: Context) -> None:
         fields: dict[str, Any] = {"actor": WRITER, "text": TEXT, "timeout_s": LOAD_WITHIN_S}
         await group.all("load_states", first=0, count=keys, step=1, generation=0, **fields)
         await group.same_content()
-        context.say(f"repair: {keys:,} keys are on both hosts")
+        context.echo(f"repair: {keys:,} keys are on both hosts")
         step = max(1, keys // differing)
         each: dict[str, Any] = {
             "count": differing // 2,
@@ -40,7 +40,7 @@ async def ask(context: Context) -> None:
         await group.children["b"].call("load_states", first=step, **each)
         row = await _repair(group)
         context.found["repair"] = {"keys": keys, "differing": differing, **row}
-        context.say(f"repair: {row['took_s']:.2f} s, {row['bytes_sent'] / 1e3:,.0f} kB")
+        context.echo(f"repair: {row['took_s']:.2f} s, {row['bytes_sent'] / 1e3:,.0f} kB")
 
 
 async def _repair(group: StoreGroup) -> dict[str, float]:

@@ -29,18 +29,18 @@ async def ask(context: Context) -> None:
     async with context.fresh_folder("restart") as folder:
         address = free_addresses(1)[0]
         await _write_log(folder, address, context.plan.log_entries)
-        context.say(f"restart: a log of {context.plan.log_entries:,} entries is written")
+        context.echo(f"restart: a log of {context.plan.log_entries:,} entries is written")
         replay_s, revision = await _start(folder, address)
         if revision < context.plan.log_entries - 1:
             raise ValueError(f"only {revision} of the log's writes were applied")
-        context.say(f"restart, applying all entries: {replay_s:.2f} s")
+        context.echo(f"restart, applying all entries: {replay_s:.2f} s")
         found = {"entries": context.plan.log_entries, "revision": revision}
         context.found["restart"] = {**found, "replay_s": replay_s}
         again_s, _ = await _start(folder, address, keys=context.plan.log_entries)
-        context.say(f"restart after kill -9: {again_s:.2f} s")
+        context.echo(f"restart after kill -9: {again_s:.2f} s")
         context.found["restart"] = {**found, "replay_s": replay_s, "restart_s": again_s}
         loaded_s, _ = await _start(folder, address)
-        context.say(f"restart after kill -9 in full load: {loaded_s:.2f} s")
+        context.echo(f"restart after kill -9 in full load: {loaded_s:.2f} s")
         context.found["restart"]["loaded_s"] = loaded_s
 
 

@@ -55,7 +55,7 @@ async def ask(context: Context) -> None:
                 await _call(children[size], "prepare", operation=operation, bursts=rounds)
             sides = {size: partial(_call, children[size], "burst") for size in chosen}
             _record(context, operation, await paired.alternate(sides, rounds, warm_up=False))
-            context.say(f"scaling: {operation} measured")
+            context.echo(f"scaling: {operation} measured")
 
 
 def _record(

@@ -65,7 +65,7 @@ async def of_size(context: Context, group: GrowthGroup, size: int, found: dict[s
                 await group.even()
             row = _row(op, size, in_flight, loads)
             found["rows"].append(row)
-            context.say(
+            context.echo(
                 f"sizes: {size:,} bytes: {op}, {in_flight or 'bursts'} in flight: "
                 f"{row['ops_per_s']:,.0f}/s, p50 {row['p50_us']:,.0f} us"
             )

@@ -69,7 +69,7 @@ async def ask(context: Context) -> None:
                     "rows": [row(each, seen) for each, seen in found.items()],
                 }
                 stale = 100 * found[case][-1].ages.stale_share
-                context.say(
+                context.echo(
                     f"staleness: {case.written} writes, {case.read} reads: {stale:.1f} % stale"
                 )
 

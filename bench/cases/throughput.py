@@ -54,7 +54,7 @@ async def _ask(context: Context, question: str, op: Op, systems: Sequence[type[S
                 for work in filter(system.offers, works_of_op):
                     load = await system.load(work)
                     loads.setdefault((kind.name, work.name), []).append(load)
-                    context.say(
+                    context.echo(
                         f"{question} {repetition + 1}/{context.plan.repetitions} {kind.name}: "
                         f"{work.name}: {load.ops_per_s:,.0f}/s"
                     )

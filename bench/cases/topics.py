@@ -34,7 +34,7 @@ async def ask(context: Context) -> None:
 
     def note(system: str, case: str, in_flight: int, load: Load) -> None:
         loads.setdefault((system, case, in_flight), []).append(load)
-        context.say(f"topics: {system}, {case}, {in_flight} in flight: {load.ops_per_s:,.0f}/s")
+        context.echo(f"topics: {system}, {case}, {in_flight} in flight: {load.ops_per_s:,.0f}/s")
         context.found["topics"] = [
             dict(zip(("system", "case", "in_flight"), key, strict=True)) | summary_of(each)
             for key, each in loads.items()

@@ -123,14 +123,14 @@ async def ask(settings: Settings, context: Context) -> None:
         run = _Run(settings, group)
         await run.settle()
         for n in range(settings.repetitions):
-            context.say(f"latency and throughput, {n + 1} of {settings.repetitions}")
+            context.echo(f"latency and throughput, {n + 1} of {settings.repetitions}")
             for level in LEVELS:
                 await run.loads(level)
-        context.say("staleness")
+        context.echo("staleness")
         for case in CASES:
             await run.staleness(case)
         for n in range(PARTITIONS):
-            context.say(f"network partition, {n + 1} of {PARTITIONS}")
+            context.echo(f"network partition, {n + 1} of {PARTITIONS}")
             await run.partition(n)
     context.found["tradeoffs"] = {
         **asdict(settings),

@@ -26,7 +26,7 @@ async def ask(context: Context) -> None:
             write, call = await _one(group, n)
             until_write_ms.append(write)
             call_ms.append(call)
-            context.say(f"transfer {n + 1}/{context.plan.transfers}: {write:.0f} ms")
+            context.echo(f"transfer {n + 1}/{context.plan.transfers}: {write:.0f} ms")
             context.found["transfer"] = {
                 "transfers": n + 1,
                 "until_write_ms": summary(until_write_ms),

@@ -35,7 +35,7 @@ async def ask(context: Context) -> None:
 
     def record(name: str, count: int, value: float) -> None:
         found[name] = {"count": count, "value": value}
-        context.say(f"waiting: {name}, {count:,}: {value:.1f}")
+        context.echo(f"waiting: {name}, {count:,}: {value:.1f}")
 
     async with context.running(WaitingGroup) as group:
         leader = await group.leader()

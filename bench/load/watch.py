@@ -14,7 +14,7 @@ from typing import Any
 
 RETRY_AFTER_S = 0.1
 """The delay before retrying a failed call, so that a thousand callers do not spin."""
-FAILURES_TOLD_MAX = 3
+FAILURES_SHOWN_MAX = 3
 TEXT_CHARS_MAX = 200
 
 
@@ -84,7 +84,7 @@ class Watch:
             "failures": sum(row.failures for row in rows),
             "lost": sum(row.lost for row in rows),
             "hosts": hosts,
-            "errors": sorted(self._strings.items(), key=lambda one: -one[1])[:FAILURES_TOLD_MAX],
+            "errors": sorted(self._strings.items(), key=lambda one: -one[1])[:FAILURES_SHOWN_MAX],
         }
 
     async def elsewhere(self, left: str, within_s: float) -> dict[str, Any]:

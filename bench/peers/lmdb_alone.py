@@ -25,7 +25,7 @@ from quorate.bench.load.histogram import Histogram
 from quorate.chaos.process.worker import Command, serve
 
 MAP_BYTES = 256 * 1024 * 1024
-READS_PER_LOOK = 64
+READS_PER_SAMPLE = 64
 
 
 class Alone:
@@ -57,11 +57,11 @@ class Alone:
 
         def get() -> int:
             nonlocal at
-            for n in range(at, at + READS_PER_LOOK):
+            for n in range(at, at + READS_PER_SAMPLE):
                 with env.begin() as transaction:
                     transaction.get(keys[n % count])
-            at += READS_PER_LOOK
-            return READS_PER_LOOK
+            at += READS_PER_SAMPLE
+            return READS_PER_SAMPLE
 
         def put() -> int:
             nonlocal at
@@ -94,7 +94,7 @@ class Alone:
             done = step()
             now = time.perf_counter_ns()
             ops += done
-            samples.append((now - started) // (done if done == READS_PER_LOOK else 1))
+            samples.append((now - started) // (done if done == READS_PER_SAMPLE else 1))
         return ops, (now - began) / 1e9
 
 

@@ -56,9 +56,9 @@ class Waited:
             group, self._queued = self._queued, []
             answers = [self._connection.send(*words) for words, _ in group]
             waited = self._connection.send(*self._wait)
-            said = await asyncio.gather(*answers, waited, return_exceptions=True)
-            short = _short(said[-1], self._replicas)
-            for (_, done), answer in zip(group, said, strict=False):
+            reply = await asyncio.gather(*answers, waited, return_exceptions=True)
+            short = _short(reply[-1], self._replicas)
+            for (_, done), answer in zip(group, reply, strict=False):
                 error = answer if isinstance(answer, BaseException) else short
                 if done.done():
                     continue
@@ -136,10 +136,10 @@ async def info(command: Command) -> dict[str, str]:
     """The lines of `INFO` of one section, at `address`."""
     connection = await connect(command["address"])
     try:
-        said = await connection.send(b"INFO", command["section"].encode())
+        reply = await connection.send(b"INFO", command["section"].encode())
     finally:
         connection.close()
-    text = said.decode() if isinstance(said, bytes) else ""
+    text = reply.decode() if isinstance(reply, bytes) else ""
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
 
 

@@ -29,8 +29,8 @@ def growth(found: Found) -> Figure | None:
     if not costs:
         return None
     made, axes = style.figure(1, 2, 4.4)
-    style.lines(axes[0], costs, style.looks(costs))
-    style.lines(axes[1], memory, style.looks(memory))
+    style.lines(axes[0], costs, style.pens(costs))
+    style.lines(axes[1], memory, style.pens(memory))
     axes[0].set_title("Cost of an operation")
     axes[1].set_title("Memory per item")
     style.scaled(axes[0].yaxis, "CPU us, all hosts (log)")
@@ -55,7 +55,7 @@ def hosts(found: Found) -> Figure | None:
         (axes[1], "ops_per_s", 1.0, "per s, 256 in flight"),
     ):
         series = data.lines(named, ("kind",), "hosts", figure, divide)
-        style.lines(one, series, style.looks(series))
+        style.lines(one, series, style.pens(series))
         style.scaled(one.xaxis, "hosts", log=False)
         style.ticks_where_measured(one.xaxis, series)
         style.scaled(one.yaxis, label, log=False)
@@ -75,7 +75,7 @@ def delays(found: Found) -> Figure | None:
     if not series:
         return None
     made, (axes,) = style.figure(1, 1, 5.0)
-    style.lines(axes, series, style.looks(series))
+    style.lines(axes, series, style.pens(series))
     style.scaled(axes.yaxis, "p50 of one client, ms (log)")
     axes.set_xscale("symlog", linthresh=1)
     furthest = max(x for points in series.values() for x, _ in points)
@@ -96,11 +96,11 @@ def partition(found: Found) -> Figure | None:
     made, axes = style.figure(1, len(cuts), 1.6 + 0.42 * len(calls), sharey=True)
     for one, cut in zip(axes, cuts, strict=True):
         for n, side in enumerate(("minority", "majority")):
-            look = style.look(n)
+            pen = style.pen(n)
             some = [row for row in rows if (row["cut"], row["side"]) == (cut, side)]
             places = [len(calls) - 1 - calls.index(row["call"]) + 0.2 * (0.5 - n) for row in some]
             answered = [row["answered_percent"] for row in some]
-            one.plot(answered, places, look.mark, color=look.colour, label=side, ls="", ms=8)
+            one.plot(answered, places, pen.mark, color=pen.colour, label=side, ls="", ms=8)
         one.set_xlim(-4, 104)
         one.set_title(f"The {cut} is isolated")
         one.set_xlabel("% of the calls answered in time")
@@ -116,7 +116,7 @@ def staleness(found: Found) -> Figure | None:
         return None
     names = [f"{row['written']} writes, {row['read']} reads" for row in rows]
     made, axes = style.figure(1, 3, 1.6 + 0.42 * len(rows), sharey=True)
-    look = style.look(0)
+    pen = style.pen(0)
     for one, figure, label in (
         (axes[0], "stale_percent", "% of the reads stale"),
         (axes[1], "stale_p99_ms", "ms behind, p99"),
@@ -124,7 +124,7 @@ def staleness(found: Found) -> Figure | None:
     ):
         values = [0.0 if row[figure] != row[figure] else row[figure] for row in rows]
         places = list(range(len(rows)))[::-1]
-        one.barh(places, values, 0.55, color=look.colour, alpha=0.8)
+        one.barh(places, values, 0.55, color=pen.colour, alpha=0.8)
         for place, value in zip(places, values, strict=True):
             text = style.plain(float(f"{value:.3g}"))
             one.annotate(text, (value, place), (3, 0), textcoords="offset points", va="center")
@@ -142,7 +142,7 @@ def paced(found: Found) -> Figure | None:
     made, axes = style.figure(1, 2, 4.2, sharey=True)
     for one, figure in zip(axes, ("p50_us", "p99_us"), strict=True):
         series = data.lines(rows, ("call",), "percent", figure, 1000)
-        style.lines(one, series, style.looks(series))
+        style.lines(one, series, style.pens(series))
         one.set_title(figure.removesuffix("_us"))
         style.scaled(one.xaxis, "% of closed-loop throughput", log=False)
         style.ticks_where_measured(one.xaxis, series)
@@ -160,7 +160,7 @@ def overload(found: Found) -> Figure | None:
     latency = data.lines(rows, ("operation",), "offered_ratio", "p99_us", 1000)
     made, axes = style.figure(1, 2, 3.8, sharex=True)
     for panel, series in zip(axes, (goodput, latency), strict=True):
-        style.lines(panel, series, style.looks(goodput))
+        style.lines(panel, series, style.pens(goodput))
         style.scaled(panel.xaxis, "offered load, times the capacity (log)")
         panel.set_xticks(sorted({row["factor"] for row in rows}))
     style.scaled(axes[0].yaxis, "goodput, % of the capacity", log=False)
@@ -182,8 +182,8 @@ def sizes(found: Found) -> Figure | None:
         return None
     many = data.lines(list(most.values()), ("op",), "value_bytes", "mb_per_s")
     made, axes = style.figure(1, 2, 4.2)
-    style.lines(axes[0], alone, style.looks(alone))
-    style.lines(axes[1], many, style.looks(alone))
+    style.lines(axes[0], alone, style.pens(alone))
+    style.lines(axes[1], many, style.pens(alone))
     style.scaled(axes[0].yaxis, "p50 of one client, ms (log)")
     style.scaled(axes[1].yaxis, "MB/s, concurrent clients (log)")
     for one in axes:
@@ -211,9 +211,9 @@ def times(found: Found) -> Figure | None:
         return None
     made, (axes,) = style.figure(1, 1, 1.3 + 0.5 * len(listed))
     for n, (_, values) in enumerate(reversed(listed)):
-        look = style.look(0)
+        pen = style.pen(0)
         spread = [n + 0.28 * math.sin(2.4 * k) for k in range(len(values))]
-        axes.plot(values, spread, look.mark, color=look.colour, alpha=0.45, ls="", ms=5)
+        axes.plot(values, spread, pen.mark, color=pen.colour, alpha=0.45, ls="", ms=5)
         middle = sorted(values)[len(values) // 2]
         axes.plot(middle, n, "|", color=style.INK, ms=18, mew=2)
     axes.set_yticks(range(len(listed)), [name for name, _ in reversed(listed)])

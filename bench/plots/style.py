@@ -77,7 +77,7 @@ SETTINGS: dict[str, Any] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Pen:
     """How one series is drawn."""
 
     colour: str
@@ -85,9 +85,9 @@ class Look:
     dashes: Any
 
 
-def look(n: int) -> Look:
+def pen(n: int) -> Pen:
     """The look of the n-th series."""
-    return Look(COLOURS[n % len(COLOURS)], MARKS[n % len(MARKS)], DASHES[n % len(DASHES)])
+    return Pen(COLOURS[n % len(COLOURS)], MARKS[n % len(MARKS)], DASHES[n % len(DASHES)])
 
 
 def figure(rows: int, columns: int, height_inches: float, **more: Any) -> tuple[Figure, list[Any]]:
@@ -141,20 +141,20 @@ def scaled(axis: Any, label: str, *, log: bool = True) -> None:
     axis.set_label_text(label)
 
 
-def looks(names: Iterable[str]) -> dict[str, Look]:
+def pens(names: Iterable[str]) -> dict[str, Pen]:
     """Assign a style to each name by its position."""
-    return {name: look(n) for n, name in enumerate(names)}
+    return {name: pen(n) for n, name in enumerate(names)}
 
 
-def lines(axes: Any, series: Mapping[str, Sequence[Point]], looks: Mapping[str, Look]) -> None:
+def lines(axes: Any, series: Mapping[str, Sequence[Point]], pens: Mapping[str, Pen]) -> None:
     """A line with marks for each series of (x, y)."""
     for name, points in series.items():
         axes.plot(
             [x for x, _ in points],
             [y for _, y in points],
-            color=looks[name].colour,
-            marker=looks[name].mark,
-            ls=looks[name].dashes,
+            color=pens[name].colour,
+            marker=pens[name].mark,
+            ls=pens[name].dashes,
             label=name,
         )
 

@@ -54,13 +54,13 @@ def peers() -> list[Found]:
 def lines(found: list[Found]) -> list[str]:
     """Format one or two lines for each peer."""
     width = max(len(one.name) for one in found)
-    told: list[str] = []
+    rows: list[str] = []
     for one in found:
         version = f" {one.version}" if one.version else ""
-        told.append(f"{one.name:<{width}}  {one.state}{version}")
+        rows.append(f"{one.name:<{width}}  {one.state}{version}")
         if one.how:
-            told.append(f"{'':<{width}}  {one.how}")
-    return told
+            rows.append(f"{'':<{width}}  {one.how}")
+    return rows
 
 
 def as_json(found: list[Found]) -> list[dict[str, Any]]:
@@ -104,7 +104,7 @@ def _etcd_driver() -> Found:
 def _in_python_of_its_own(peer: peer_python.Peer) -> Found:
     wanted = peer.packages[0]
     try:
-        python, ready = peer_python.look(peer)
+        python, ready = peer_python.locate(peer)
     except Missing as missing:
         return Found(peer.name, "missing", how=str(missing))
     if ready:

@@ -37,7 +37,7 @@ def cache_folder() -> Path:
     return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "quorate-bench"
 
 
-def look(peer: Peer) -> tuple[Path, bool]:
+def locate(peer: Peer) -> tuple[Path, bool]:
     """Return the peer's interpreter and whether the peer is installed, without installing it.
 
     If it is not installed, the interpreter is the base for its environment. Raises `Missing`.

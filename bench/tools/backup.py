@@ -44,12 +44,12 @@ def measured(what: str) -> Generator[None]:
     before = most = memory_bytes()
     ended = threading.Event()
 
-    def look() -> None:
+    def sample() -> None:
         nonlocal most
         while not ended.wait(CHECK_S):
             most = max(most, memory_bytes())
 
-    watch = threading.Thread(target=look)
+    watch = threading.Thread(target=sample)
     watch.start()
     began = time.perf_counter()
     try:

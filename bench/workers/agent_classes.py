@@ -39,9 +39,9 @@ class Echo(quorate.Agent):
         self.agents.get(to).options(delivery=delivery).tell.hear(n)
 
     async def hear(self, n: int) -> None:
-        told = heard.pop((self.name, n), None)
-        if told is not None and not told.done():  # the message may be redelivered
-            told.set_result(None)
+        delivered = heard.pop((self.name, n), None)
+        if delivered is not None and not delivered.done():  # the message may be redelivered
+            delivered.set_result(None)
 
     async def strong(self, n: int) -> int:
         await self.state.put("value", VALUE, consistency="strong")

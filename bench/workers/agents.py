@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 
 import quorate
 from quorate.bench.load.steps import STEPS, whole_runs
-from quorate.bench.load.watch import FAILURES_TOLD_MAX
+from quorate.bench.load.watch import FAILURES_SHOWN_MAX
 from quorate.bench.workers import agent_classes as classes
 from quorate.bench.workers.agent_commands import AgentCommands, Call
 from quorate.bench.workers.host import HostCommands
@@ -17,7 +17,7 @@ from quorate.chaos.process.worker import Command
 
 START_TIMEOUT_S = 30.0
 MAKE_AT_ONCE = 64
-TOLD_TIMEOUT_S = 10.0
+DELIVERY_TIMEOUT_S = 10.0
 """A message that has not arrived after this time counts as lost."""
 METHODS = {"ask": "ask_number", "once": "ask_number"}
 """Method names for the operations whose own name is different."""
@@ -70,9 +70,9 @@ class AgentHostCommands(AgentCommands, HostCommands):
         async def tell(n: int) -> None:
             if await self.find(neighbour) != self.host.id:
                 raise LookupError(f"{neighbour} has moved, so its messages cannot be observed here")
-            told = classes.heard[neighbour, n] = asyncio.get_running_loop().create_future()
+            delivered = classes.heard[neighbour, n] = asyncio.get_running_loop().create_future()
             await proxy.tell_other(neighbour, n, delivery)
-            await asyncio.wait_for(told, TOLD_TIMEOUT_S)
+            await asyncio.wait_for(delivered, DELIVERY_TIMEOUT_S)
 
         return tell
 
@@ -194,5 +194,5 @@ class AgentHostCommands(AgentCommands, HostCommands):
             "pause_ns": pauses,
             "call_ns": calls,
             "failures": len(failures),
-            "errors": sorted(set(failures))[:FAILURES_TOLD_MAX],
+            "errors": sorted(set(failures))[:FAILURES_SHOWN_MAX],
         }

@@ -107,7 +107,7 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
                 raise LookupError("no such key")
             return found
 
-        async def look(n: int) -> object:
+        async def look_up(n: int) -> object:
             return agents.look(sleeper(item(n, count)))
 
         calls: dict[str, Call] = {
@@ -119,7 +119,7 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
                 key_of(item(n, count)), value, lease=0, on_conflict="replace", timeout=within
             ),
             "look-up of a name": lambda n: registry.whereis(key_of(item(n, count))),
-            "look-up of an agent": look,
+            "look-up of an agent": look_up,
             "ask": lambda n: self.asked[n % ASKED](n),
         }
         return calls[op]

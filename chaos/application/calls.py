@@ -234,14 +234,14 @@ def _messages(listener: Listener) -> list[Change]:
         sent.future.add_done_callback(answered)
         return sent
 
-    def told(calls: Calls, *message: Any, **more: Any) -> None:
+    def traced_tell(calls: Calls, *message: Any, **more: Any) -> None:
         call = begin(calls, "other", _caller(), message)
         if call is not None:
             call.outcome = "sent"
             listener.on_end(call)
         tell(calls, *message, **more)
 
-    return [(Calls, "ask", asked), (Calls, "tell", told)]
+    return [(Calls, "ask", asked), (Calls, "tell", traced_tell)]
 
 
 def _work(listener: Listener) -> list[Change]:

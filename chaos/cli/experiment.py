@@ -18,12 +18,12 @@ from quorate.chaos.experiment.parse_values import integer
 from quorate.chaos.experiment.source import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
-from quorate.chaos.live.runner.progress import Say
+from quorate.chaos.live.runner.progress import Echo
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.loop import run as run_loop
 
 
-def run_file(args: argparse.Namespace, say: Say) -> int:
+def run_file(args: argparse.Namespace, echo: Echo) -> int:
     """Run an experiment file, print its result, and return the exit code.
 
     Raises:
@@ -48,7 +48,7 @@ def run_file(args: argparse.Namespace, say: Say) -> int:
         print(error, file=sys.stderr)  # without a prefix, so that editors can follow `file:line`
         name = Path(args.file).name.removesuffix(".toml")
         if name in examples() and not Path(args.file).exists():
-            say(f"`quorate chaos example {name}` copies that example into the current folder")
+            echo(f"`quorate chaos example {name}` copies that example into the current folder")
         return 2
     if "--seed" in args.given:
         experiment = replace(experiment, seed=integer(args.seed, "--seed", 0, 2**SEED_BITS_MAX - 1))
@@ -58,11 +58,11 @@ def run_file(args: argparse.Namespace, say: Say) -> int:
         task = asyncio.current_task()
         assert task is not None
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-        return await run_live(experiment, folder=folder, plant=plant, report=report, say=say)
+        return await run_live(experiment, folder=folder, plant=plant, report=report, echo=echo)
 
     with redirect_stdout(agents_print_to):
         if args.virtual:
-            result = run_virtual(experiment, folder=folder, plant=plant, report=report, say=say)
+            result = run_virtual(experiment, folder=folder, plant=plant, report=report, echo=echo)
         else:
             result = run_loop(live())
     if args.json:

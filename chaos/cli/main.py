@@ -38,7 +38,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if args.command == "run" and (args.file is not None or args.virtual):
             from quorate.chaos.cli.experiment import run_file
 
-            return run_file(args, say)
+            return run_file(args, echo)
         if args.command == "example":
             from quorate.chaos.cli.experiment import example
 
@@ -62,7 +62,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return INTERRUPTED
 
 
-def say(text: str) -> None:
+def echo(text: str) -> None:
     """Print a progress line to standard error. Results go to standard output."""
     with suppress(BrokenPipeError):
         print(text, file=sys.stderr, flush=True)
@@ -74,7 +74,7 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, me.cancel)
     if args.command == "run":
         options = arguments.options_of(args)
-        result = await Run(options, say).go()
+        result = await Run(options, echo).go()
         print(json.dumps(body_of(options, result, {})) if args.json else result.text())
         return result.exit_code
     if args.command == "suite":
@@ -82,17 +82,17 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     if args.command == "list":
         return _list()
     if args.command == "up":
-        return await manual.up(args.hosts, args.folder, say)
+        return await manual.up(args.hosts, args.folder, echo)
     if args.command == "partition":
         return await manual.partition(
-            args.folder, arguments.across(arguments.groups_of(args.groups)), say
+            args.folder, arguments.across(arguments.groups_of(args.groups)), echo
         )
     if args.command == "heal":
-        return await manual.heal(args.folder, say)
+        return await manual.heal(args.folder, echo)
     if args.command == "serve":
         from quorate.chaos.report.serve import serve
 
-        await serve(Path(args.folder), args.port, on_ready=say)
+        await serve(Path(args.folder), args.port, on_ready=echo)
         return 0
     if args.command == "png":
         from quorate.chaos.report.png import write_png
@@ -103,7 +103,7 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     from quorate.chaos.live.toxiproxy.install import install_server
 
     found = find_server()
-    print(await install_server(say=say) if found is None else found)
+    print(await install_server(echo=echo) if found is None else found)
     return 0
 
 
@@ -122,7 +122,7 @@ async def _suite(args: argparse.Namespace, argv: list[str]) -> int:
         command=command,
         jobs=args.jobs,
         resume=args.resume,
-        say=say,
+        echo=echo,
     )
     done = await suite.go()
     print(f"{sum(cell.outcome.verdict == 'held' for cell in done)} of {len(wanted)} held")

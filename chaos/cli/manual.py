@@ -15,7 +15,7 @@ from typing import Any
 from quorate.chaos.live.cluster.links import Condition, proxy_name
 from quorate.chaos.live.runner.folder import running_lab
 from quorate.chaos.live.runner.options import RunOptions
-from quorate.chaos.live.runner.progress import Say
+from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.live.toxiproxy.api import ToxiproxyApi
 from quorate.core.errors import UsageError
@@ -23,23 +23,23 @@ from quorate.core.errors import UsageError
 HOLE = Condition("black_hole")
 
 
-async def up(hosts: int, folder: str, say: Say) -> int:
+async def up(hosts: int, folder: str, echo: Echo) -> int:
     """Run a cluster behind proxies until cancelled."""
     options = RunOptions(hosts=hosts, folder=folder, settings={"admin": "127.0.0.1:0"})
-    run = Run(options, say)
+    run = Run(options, echo)
     with suppress(asyncio.CancelledError):
         async with run.opened() as cluster:
             for host in cluster.hosts:
-                said = run.admins.get(host, "no admin API")
-                say(f"{host}: {cluster.addresses[host]}, quorate status --admin {said}")
-            say(f"partition it with: quorate chaos partition a / b,c --folder {folder}")
-            say(f"heal it with: quorate chaos heal --folder {folder}; stop it with Ctrl-C")
+                admin = run.admins.get(host, "no admin API")
+                echo(f"{host}: {cluster.addresses[host]}, quorate status --admin {admin}")
+            echo(f"partition it with: quorate chaos partition a / b,c --folder {folder}")
+            echo(f"heal it with: quorate chaos heal --folder {folder}; stop it with Ctrl-C")
             await asyncio.Event().wait()
     run.folder.close()
     return 0
 
 
-async def partition(folder: str, pairs: Sequence[tuple[str, str]], say: Say) -> int:
+async def partition(folder: str, pairs: Sequence[tuple[str, str]], echo: Echo) -> int:
     """Drop all traffic on the given links. Raises `UsageError` or `ToxiproxyError`."""
     api = _api(folder)
     try:
@@ -57,11 +57,11 @@ async def partition(folder: str, pairs: Sequence[tuple[str, str]], say: Say) -> 
                     await api.add_toxic(proxy_name(pair), toxic)
     finally:
         await api.close()
-    say(f"cut: {', '.join(f'{one} -> {other}' for one, other in pairs)}")
+    echo(f"cut: {', '.join(f'{one} -> {other}' for one, other in pairs)}")
     return 0
 
 
-async def heal(folder: str, say: Say) -> int:
+async def heal(folder: str, echo: Echo) -> int:
     """Restore all links."""
     api = _api(folder)
     healed: list[str] = []
@@ -77,7 +77,7 @@ async def heal(folder: str, say: Say) -> int:
             healed.append(name.replace("~", " -> "))
     finally:
         await api.close()
-    say(f"healed: {', '.join(healed)}" if healed else "nothing was cut")
+    echo(f"healed: {', '.join(healed)}" if healed else "nothing was cut")
     return 0
 
 

@@ -42,14 +42,14 @@ def programs(args: argparse.Namespace) -> int:
     first, count = (args.first_seed, args.count) if args.seed is None else (args.seed, 1)
     seeds = range(first, first + count)
     verdicts: list[Verdict] = []
-    began = said = time.monotonic()
+    began = printed_at = time.monotonic()
     with closing(_batches(seeds, options, args.jobs)) as batches:
         for batch in batches:
             verdicts += [one for one in batch if one.seed in seeds]
             if options.plant is not None and _found(options.plant, verdicts):
                 break
-            if time.monotonic() - said > PROGRESS_EVERY_S:
-                said, failed = time.monotonic(), sum(bool(one.violations) for one in verdicts)
+            if time.monotonic() - printed_at > PROGRESS_EVERY_S:
+                printed_at, failed = time.monotonic(), sum(bool(one.violations) for one in verdicts)
                 print(f"{len(verdicts)} of {count} programs, {failed} failed", file=sys.stderr)
     failures = sorted((one for one in verdicts if one.violations), key=lambda one: len(one.report))
     for verdict in failures[: args.reports] if args.seed is None else verdicts:

@@ -27,7 +27,7 @@ from quorate.chaos.virtual.shrink import reduce
 from quorate.chaos.virtual.world import HOST_IDS
 from quorate.core.errors import UsageError
 
-FINDINGS_TOLD_MAX = 6
+FINDINGS_SHOWN_MAX = 6
 LINE_EVERY_S = 10.0
 """The interval between progress lines when standard error is not a terminal."""
 CODES = {"held": 0, "broken": 1, "unknown": 3}
@@ -82,7 +82,7 @@ def _one(task: Task, args: argparse.Namespace) -> int:
     if args.json:
         print(json.dumps(asdict(report)))
     else:
-        _tell(task, report, with_trace=not args.transcript)
+        _print_report(task, report, with_trace=not args.transcript)
     return _code(task, [report])
 
 
@@ -117,7 +117,9 @@ def _many(task: Task, args: argparse.Namespace) -> int:
                 if done.report.verdict != "held":
                     if not args.all:
                         break
-                    progress.say(f"{done.report.verdict}: {replay_command(task, done.report.seed)}")
+                    progress.echo(
+                        f"{done.report.verdict}: {replay_command(task, done.report.seed)}"
+                    )
                 if args.soak and progress.real_s > args.soak and len(reports) >= args.seeds:
                     break
         except KeyboardInterrupt:
@@ -134,17 +136,17 @@ def _many(task: Task, args: argparse.Namespace) -> int:
         if failed:
             _explain(task, failed[0])
         for report in failed[1:]:
-            _tell(task, report, with_trace=False)
+            _print_report(task, report, with_trace=False)
         for name, value in progress.summary().items():
             print(f"{name:26} {value}")
         if MIXED in task.subjects:
-            _tell_coverage(reports, unreached)
+            _print_coverage(reports, unreached)
     if interrupted:
         return INTERRUPTED
     return _code(task, reports) or (NEVER_REACHED if unreached else 0)
 
 
-def _tell_coverage(reports: list[Report], unreached: list[str]) -> None:
+def _print_coverage(reports: list[Report], unreached: list[str]) -> None:
     print(f"{'rare situations':40} {'times':>7} {'seeds':>7}")
     for name in dict.fromkeys(chain(REQUIRED, *(report.coverage for report in reports))):
         counts = [report.coverage[name] for report in reports if name in report.coverage]
@@ -170,7 +172,7 @@ class _Progress:
     def __init__(self, seeds: int | None) -> None:
         self._wanted = seeds
         self._began = time.monotonic()
-        self._said = self._began
+        self._printed_at = self._began
         self._live = sys.stderr.isatty()
         self._verdicts: Counter[str] = Counter()
         self._counts: Counter[str] = Counter()
@@ -200,11 +202,11 @@ class _Progress:
         self._heal_s = max(self._heal_s, report.heal_s)
         if self._live:
             self._write(f"\r{self.line()}\x1b[K")
-        elif time.monotonic() - self._said > LINE_EVERY_S:
-            self._said = time.monotonic()
+        elif time.monotonic() - self._printed_at > LINE_EVERY_S:
+            self._printed_at = time.monotonic()
             self._write(self.line() + "\n")
 
-    def say(self, text: str) -> None:
+    def echo(self, text: str) -> None:
         """Print a line that later progress lines do not overwrite."""
         self._write(f"\r{text}\x1b[K\n" if self._live else f"{text}\n")
 
@@ -263,7 +265,7 @@ def _explain(task: Task, report: Report) -> None:
     options = task.options(report.seed)
     planned = len(options.troubles)
     if report.verdict != "broken" or planned == 0:
-        _tell(task, report)
+        _print_report(task, report)
         return
 
     def attempt(only: tuple[int, ...]) -> Report:
@@ -272,10 +274,10 @@ def _explain(task: Task, report: Report) -> None:
 
     reduced = reduce(report, planned, attempt)
     print(f"{len(reduced.only)} of its {planned} faults are enough ({reduced.tries} runs tried)")
-    _tell(replace(task, only=reduced.only), reduced.report)
+    _print_report(replace(task, only=reduced.only), reduced.report)
 
 
-def _tell(task: Task, report: Report, *, with_trace: bool = True) -> None:
+def _print_report(task: Task, report: Report, *, with_trace: bool = True) -> None:
     if with_trace:
         for line in report.story:
             print("   ", line)
@@ -287,7 +289,7 @@ def _tell(task: Task, report: Report, *, with_trace: bool = True) -> None:
         f"{report.virtual_s:.1f} virtual s, {counts}, healed in {report.heal_s:.1f} s, "
         f"transcript {report.hash}"
     )
-    for finding in report.findings[:FINDINGS_TOLD_MAX]:
+    for finding in report.findings[:FINDINGS_SHOWN_MAX]:
         print("   ", finding)
     if report.verdict != "held":
         print("replay:", replay_command(task, report.seed))

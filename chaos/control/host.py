@@ -76,7 +76,7 @@ class ControlKV:
     async def get(self, key: str, *, timeout: float) -> Any:
         if self._host.reads_here:
             return self._host.rows.get(key)
-        return await self._host.call("look", timeout, key)
+        return await self._host.call("read", timeout, key)
 
     async def put(self, key: str, value: Any, *, timeout: float) -> None:
         await self._host.call("put", timeout, key, value)
@@ -146,7 +146,7 @@ class ControlHost:
         until = time.monotonic() + timeout
         while True:
             try:
-                await self.call("look", min(1.0, timeout), "ready")
+                await self.call("read", min(1.0, timeout), "ready")
                 return
             except QuorateError:
                 if time.monotonic() > until:
@@ -161,19 +161,19 @@ class ControlHost:
     def status(self) -> dict[str, Any]:
         if self._object is None:
             return {}
-        said = self._object.getStatus()
-        leader = said["leader"]
+        status = self._object.getStatus()
+        leader = status["leader"]
         return {
-            "role": ROLES.get(said["state"], "?"),
+            "role": ROLES.get(status["state"], "?"),
             "leader": None if leader is None else self._ids.get(str(leader.id)),
-            "term": said["raft_term"],
-            "commit_index": said["commit_idx"],
-            "applied_index": said["last_applied"],
-            "last_index": said["commit_idx"],
+            "term": status["raft_term"],
+            "commit_index": status["commit_idx"],
+            "applied_index": status["last_applied"],
+            "last_index": status["commit_idx"],
         }
 
-    def look(self) -> dict[str, Any]:
-        """Return counters in the format of `quorate.chaos.live.cluster.host_faults.look`.
+    def counters(self) -> dict[str, Any]:
+        """Return counters in the format of `quorate.chaos.live.cluster.host_faults.counters`.
 
         Byte counts are estimates, and unavailable counters are zero.
         """

@@ -36,7 +36,7 @@ class Data(SyncObjConsumer):
         return True
 
     @replicated
-    def look(self, key: str) -> Any:
+    def read(self, key: str) -> Any:
         return self.rows.get(key)
 
     @replicated

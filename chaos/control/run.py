@@ -15,7 +15,7 @@ from typing import Any
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.runner import runner
 from quorate.chaos.live.runner.options import RunOptions, RunResult
-from quorate.chaos.live.runner.progress import Say, quiet
+from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.patches import changed
 
 WORKLOAD = "quorate.chaos.control.register:ControlRegister"
@@ -30,10 +30,10 @@ class ControlCluster(LabCluster):
         self._settings.update(control)
 
 
-async def run(options: RunOptions, control: Mapping[str, Any], say: Say = quiet) -> RunResult:
+async def run(options: RunOptions, control: Mapping[str, Any], echo: Echo = quiet) -> RunResult:
     """Run one test against plain PySyncObj. `control` holds keywords for `ControlHost`."""
     with changed([(runner, "LabCluster", partial(ControlCluster, control=control))]):
-        return await runner.run(options, say)
+        return await runner.run(options, echo)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -47,17 +47,17 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--folder", default="runs")
     parser.add_argument("--reads-here", action="store_true", help="read from local state")
     parser.add_argument("--compact-entries", type=int, default=None)
-    told = parser.parse_args(arguments)
-    control = {"reads_here": told.reads_here, "compact_entries": told.compact_entries}
+    flags = parser.parse_args(arguments)
+    control = {"reads_here": flags.reads_here, "compact_entries": flags.compact_entries}
     found = 0
-    for seed in range(told.first_seed, told.first_seed + told.seeds):
+    for seed in range(flags.first_seed, flags.first_seed + flags.seeds):
         options = RunOptions(
             workload=WORKLOAD,
-            nemesis=told.nemesis,
-            seconds=told.seconds,
+            nemesis=flags.nemesis,
+            seconds=flags.seconds,
             seed=seed,
-            rate=told.rate,
-            folder=told.folder,
+            rate=flags.rate,
+            folder=flags.folder,
         )
         result = asyncio.run(run(options, control))
         found += result.verdict == "broken"

@@ -29,8 +29,8 @@ class ControlWorker(LabWorker):
 
     async def fault(self, command: Command) -> Answer:
         match command.get("which"):
-            case "look":
-                return self._control.look()
+            case "counters":
+                return self._control.counters()
             case "heal":
                 return {}
             case other:

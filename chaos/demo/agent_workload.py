@@ -204,8 +204,8 @@ class AgentWorkload(Workload):
 
     async def wait_until_gone(self, client: Client, names: list[str]) -> Answer:
         """Wait until this host sees none of the named agents, and return the time."""
-        look = client.host.agents.look
-        await _until(lambda: all(look(name) is None for name in names), "the agents to stop")
+        look_up = client.host.agents.look
+        await _until(lambda: all(look_up(name) is None for name in names), "the agents to stop")
         return {"at": time.monotonic()}
 
     async def locate(self, client: Client, prefix: str) -> Answer:

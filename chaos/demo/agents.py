@@ -109,24 +109,24 @@ async def play(folder: Path, view: View) -> Record:
     async with AgentScenario(folder, AgentWorkload) as scenario:
         await scenario.wait_ready()
         record = await start_shops(scenario, names)
-        view.say(f"started {SHOPS} agents in {record['started_ms']} ms: {_counts(record)}")
+        view.echo(f"started {SHOPS} agents in {record['started_ms']} ms: {_counts(record)}")
         record["anywhere"] = await call_from_every_host(scenario, names[0])
-        view.say(f"called {names[0]} from every host: {record['anywhere']['totals']}")
+        view.echo(f"called {names[0]} from every host: {record['anywhere']['totals']}")
         owner = record["owner"] = await stop_owner(scenario)
-        view.say(
+        view.echo(
             f"stopped an owner: its {owner['agents']} agents on {owner['hosts']} hosts stopped "
             f"{owner['gone_ms']} ms later"
         )
         rate = await ramp_up(scenario, names)
-        view.say(f"every host now calls every agent: {rate} calls per second, with strong writes")
+        view.echo(f"every host now calls every agent: {rate} calls per second, with strong writes")
         moves = record["moves"] = await move_scribe(scenario, LINES * rate / RATE)
-        view.say(
+        view.echo(
             f"moved an agent {MOVES} times under load: {moves['failed']} calls failed, "
             f"the longest wait was {moves['pause_ms']} ms"
         )
         calm_until_ns = time.monotonic_ns()
         kill = record["kill"] = await kill_follower(scenario, names, view)
-        view.say(
+        view.echo(
             f"all {kill['agents']} recovered on {' and '.join(kill['now'])}: "
             f"p50 {kill['p50_ms']} ms, p99 {kill['p99_ms']} ms after the kill"
         )
@@ -223,7 +223,7 @@ async def kill_follower(scenario: AgentScenario, names: list[str], view: View) -
     epochs = await scenario.epochs_on(victim, "shop:")
     killed_at = time.monotonic()
     await scenario.lab.kill(victim)
-    view.say(f"killed host {victim} (kill -9), which was running {len(epochs)} agents")
+    view.echo(f"killed host {victim} (kill -9), which was running {len(epochs)} agents")
     times = await scenario.recovery_times(epochs, killed_at, RECOVERY_MAX_S, RECOVERY_MAX_S)
     now = await scenario.where("shop:")
     return {

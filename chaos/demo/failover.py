@@ -149,7 +149,7 @@ async def play(folder: Path, view: View, seconds: float) -> dict[str, Any]:
         async with scenario:
             leader = await scenario.wait_for_leader()
             took_ms = _ms(time.monotonic() - began)
-            view.say(f"{leader} is leader after {took_ms} ms; all three write now")
+            view.echo(f"{leader} is leader after {took_ms} ms; all three write now")
             figures = await _fail_over(scenario, view, seconds)
     view.figures(figures)
     return figures
@@ -164,7 +164,7 @@ async def _fail_over(scenario: FailoverScenario, view: View, seconds: float) -> 
     leader = await scenario.wait_for_leader()
     term, killed_at = scenario.members[leader].status["term"], time.monotonic()
     await scenario.kill(leader)
-    view.say(f"killed leader {leader} (kill -9) after {before} acknowledged writes")
+    view.echo(f"killed leader {leader} (kill -9) after {before} acknowledged writes")
 
     def took_over() -> bool:
         return max(scenario.first_ack_at, default=0) > term and scenario.leader is not None
@@ -172,24 +172,26 @@ async def _fail_over(scenario: FailoverScenario, view: View, seconds: float) -> 
     await scenario.wait_for(took_over, ELECTION_MAX_S, "a new leader that acknowledges writes")
     first_ack_at = min(at for later, at in scenario.first_ack_at.items() if later > term)
     failover_ms = _ms(first_ack_at - killed_at)
-    view.say(f"{scenario.leader} is the new leader; writes resumed {failover_ms} ms after the kill")
+    view.echo(
+        f"{scenario.leader} is the new leader; writes resumed {failover_ms} ms after the kill"
+    )
     await asyncio.sleep(AFTER_S)
 
-    view.say(f"restarted {leader} while the other hosts keep writing")
+    view.echo(f"restarted {leader} while the other hosts keep writing")
     restarted_at = time.monotonic()
     await scenario.start(leader)
     caught_up_at = await scenario.wait_for(
         lambda: scenario.caught_up(leader), CATCH_UP_MAX_S, f"{leader} to catch up"
     )
     catch_up_ms = _ms(caught_up_at - restarted_at)
-    view.say(f"{leader} caught up {catch_up_ms} ms after its restart")
+    view.echo(f"{leader} caught up {catch_up_ms} ms after its restart")
     await asyncio.sleep(AFTER_S / 2)
 
-    view.say(f"comparing {ledger.acked_count} acknowledged writes with all three replicas")
+    view.echo(f"comparing {ledger.acked_count} acknowledged writes with all three replicas")
     verdicts = await scenario.verify()
     for verdict in verdicts:
         for example in verdict.examples:
-            view.say(example)
+            view.echo(example)
     return {
         "acked": ledger.acked_count,
         "lost": max(verdict.lost + verdict.wrong for verdict in verdicts),

@@ -51,9 +51,9 @@ class View:
     def begin(self, text: str) -> None:
         """Announce a scenario, and restart the clock."""
         self._began = time.monotonic()
-        self.say(text)
+        self.echo(text)
 
-    def say(self, text: str) -> None:
+    def echo(self, text: str) -> None:
         """Show a progress line, with the time since the scenario began."""
         self.write(f"{time.monotonic() - self._began:6.2f} s  {text}")
 

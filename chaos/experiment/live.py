@@ -15,7 +15,7 @@ from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.faults.fault import inject_fault
 from quorate.chaos.live.runner.options import RunResult
-from quorate.chaos.live.runner.progress import Say, quiet
+from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.process.errors import LabError
 
 
@@ -69,7 +69,7 @@ class _LiveRun(ExperimentRun):
 
     async def _act(self) -> None:
         assert self.cluster is not None, "the cluster is not open"
-        self._spawn(self._talk())
+        self._spawn(self._report_progress())
         timeline = self.begin(LiveStage(self.cluster))
         await self.load()
         self.progress.enter("faults", self.experiment.duration_s)
@@ -84,7 +84,7 @@ async def run_live(
     *,
     folder: str | Path = "runs",
     plant: str | None = None,
-    say: Say = quiet,
+    echo: Echo = quiet,
     command: str = "",
     report: bool = True,
 ) -> RunResult:
@@ -96,7 +96,7 @@ async def run_live(
         experiment: What to run.
         folder: The folder in which the run's own folder is created.
         plant: The name of a known bug to inject into the hosts.
-        say: Receives each progress line.
+        echo: Receives each progress line.
         command: The command that repeats the run, for the report.
         report: Whether to write the HTML report.
 
@@ -111,6 +111,6 @@ async def run_live(
 
         live_mutant(plant)
     options = options_for(experiment, folder, plant, command, report=report)
-    run = _LiveRun(experiment, options, say)
+    run = _LiveRun(experiment, options, echo)
     run.worker |= worker.settings_for(experiment)
     return await run.go()

@@ -14,7 +14,7 @@ from quorate.chaos.experiment.timeline import Stage, Timeline
 from quorate.chaos.experiment.workload import workload_for
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions
-from quorate.chaos.live.runner.progress import Say
+from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.report.recorded import Recorded, calls_of, faults_of
 from quorate.consistency.check.history import History
@@ -73,12 +73,12 @@ class ExperimentRun(Run):
     timeouts: ClassVar[Mapping[str, float]] = {}
     virtual: ClassVar[bool] = False
 
-    def __init__(self, experiment: Experiment, options: RunOptions, say: Say) -> None:
+    def __init__(self, experiment: Experiment, options: RunOptions, echo: Echo) -> None:
         self.experiment = experiment
         workload = workload_for(
             experiment.operations, options.host_ids, experiment.agents, experiment.path.parent
         )
-        super().__init__(options, say, workload)
+        super().__init__(options, echo, workload)
         self.host_settings = experiment.hosts
         inserts = [one for one in experiment.operations if one.kind == "insert"]
         keys = experiment.duration_s * sum(one.rate * len(one.hosts) for one in inserts)

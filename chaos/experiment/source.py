@@ -55,8 +55,8 @@ class Source:
         except (ValueError, RecursionError) as error:
             at = re.search(r"at line (\d+)", str(error))
             line = int(at[1]) if at else text.rstrip().count("\n") + 1
-            said = f"{path}:{line}: invalid TOML: {error}{likely_cause(text, error)}"
-            raise ExperimentError(said) from error
+            message = f"{path}:{line}: invalid TOML: {error}{likely_cause(text, error)}"
+            raise ExperimentError(message) from error
         for token in TOKEN.finditer(text):
             if not token["skip"] and re.search(NO_TEXT, token[0]):
                 line = text.count("\n", 0, token.start()) + 1

@@ -17,7 +17,7 @@ from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.runner.options import RunResult
-from quorate.chaos.live.runner.progress import Say, quiet
+from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import DOUBTS_MAX
 from quorate.chaos.live.runner.verdicts import Summary
 from quorate.chaos.mutants.catalogue import live_mutant, virtual_mutants
@@ -280,7 +280,7 @@ def run_virtual(
     *,
     folder: str | Path = "runs",
     plant: str | None = None,
-    say: Say = quiet,
+    echo: Echo = quiet,
     command: str = "",
     report: bool = True,
 ) -> RunResult:
@@ -292,7 +292,7 @@ def run_virtual(
         experiment: What to run.
         folder: The folder in which the run's own folder is created.
         plant: The name of a known bug to inject into the hosts.
-        say: Receives each progress line.
+        echo: Receives each progress line.
         command: The command that repeats the run, for the report.
         report: Whether to write the HTML report.
 
@@ -304,4 +304,4 @@ def run_virtual(
     """
     options = options_for(experiment, folder, plant, command, report=report, virtual=True)
     with _injected(plant):
-        return _VirtualRun(experiment, options, say).simulate()
+        return _VirtualRun(experiment, options, echo).simulate()

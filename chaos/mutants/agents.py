@@ -19,7 +19,7 @@ from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
-from quorate.hosts.agents import components as parts
+from quorate.hosts.agents import components
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
@@ -329,7 +329,7 @@ MUTANTS = (
     Mutant(
         "lease-ignored",
         "agents",
-        ((parts, "HostLease", LeaseIgnored),),
+        ((components, "HostLease", LeaseIgnored),),
         PAUSES,
         live=Live(
             "a host keeps running its agents after its lease has expired",
@@ -343,21 +343,24 @@ MUTANTS = (
     Mutant(
         "timer-unfenced",
         "agents",
-        ((parts, "Timers", TimersAnyhow),),
+        ((components, "Timers", TimersAnyhow),),
         {**PAUSES, "lasting": 0.6, "eager": True},
     ),
     Mutant(
-        "reminder-not-settled", "agents", ((parts, "Reminders", NeverSettled),), {"lasting": 0.1}
+        "reminder-not-settled",
+        "agents",
+        ((components, "Reminders", NeverSettled),),
+        {"lasting": 0.1},
     ),
-    Mutant("old-cache-served", "agents", ((parts, "Directory", OldCache),)),
+    Mutant("old-cache-served", "agents", ((components, "Directory", OldCache),)),
     Mutant(
         "loser-erases-winner",
         "agents",
-        ((parts, "Bindings", StopsAnybody),),
+        ((components, "Bindings", StopsAnybody),),
         {**PAUSES, "kinds": ("pause",), "lives_weight": 16, "start_s": 0.5, "start_fails": 1.0},
     ),
-    Mutant("message-unfenced", "agents", ((parts, "Inbox", HearsTheDead),), PAUSES),
-    Mutant("order-not-kept-behind", "agents", ((parts, "Inbox", TakesAllBehind),)),
+    Mutant("message-unfenced", "agents", ((components, "Inbox", HearsTheDead),), PAUSES),
+    Mutant("order-not-kept-behind", "agents", ((components, "Inbox", TakesAllBehind),)),
     Mutant(
         "flush-left-out",
         "agents",
@@ -373,7 +376,7 @@ MUTANTS = (
     Mutant(
         "sent-again",
         "agents",
-        ((parts, "Calls", SendsAgain),),
+        ((components, "Calls", SendsAgain),),
         live=Live(
             "messages that may have been handled are resent when a link breaks",
             "queue",
@@ -386,7 +389,7 @@ MUTANTS = (
     Mutant(
         "lease-counted-from-the-answer",
         "agents",
-        ((parts, "HostLease", CountsFromTheAnswer),),
+        ((components, "HostLease", CountsFromTheAnswer),),
         {**DRIFTING, "kinds": ("slow", "pause"), "per_s": 2.0},
     ),
     Mutant(
@@ -407,7 +410,7 @@ MUTANTS = (
     Mutant(
         "mailbox-handed-on-twice",
         "agents",
-        ((parts, "Inbox", HandsOnTwice),),
+        ((components, "Inbox", HandsOnTwice),),
         MANY,
         live=Live(
             "pending messages are forwarded twice to an agent's new host",
@@ -416,15 +419,18 @@ MUTANTS = (
             ("handled-twice",),
         ),
     ),
-    Mutant("mailbox-dropped", "agents", ((parts, "Inbox", HandsOnNothing),), MANY),
+    Mutant("mailbox-dropped", "agents", ((components, "Inbox", HandsOnNothing),), MANY),
     Mutant(
-        "activated-before-the-bind", "agents", ((parts, "MigrationTarget", ActivatesEarly),), MANY
+        "activated-before-the-bind",
+        "agents",
+        ((components, "MigrationTarget", ActivatesEarly),),
+        MANY,
     ),
-    Mutant("source-goes-on", "agents", ((parts, "MigrationSource", StaysUnasked),), MANY),
+    Mutant("source-goes-on", "agents", ((components, "MigrationSource", StaysUnasked),), MANY),
     Mutant(
         "agent-epoch-not-checked",
         NO_SUBJECT,
-        ((parts, "HostLease", LeaseIgnored), (machine, "AgentCommit", Unfenced)),
+        ((components, "HostLease", LeaseIgnored), (machine, "AgentCommit", Unfenced)),
         live=Live(
             "a host ignores its lease, and the group does not check the epoch of its commits",
             TELLERS,
@@ -435,7 +441,7 @@ MUTANTS = (
     Mutant(
         "agent-messages-heard-twice",
         NO_SUBJECT,
-        ((parts, "Outbox", SendsTwice), (parts, "Inbox", HearsAgain)),
+        ((components, "Outbox", SendsTwice), (components, "Inbox", HearsAgain)),
         live=Live(
             "messages are sometimes sent twice, and are not deduplicated",
             "queue",
@@ -446,7 +452,7 @@ MUTANTS = (
     Mutant(
         "agent-order-not-kept",
         NO_SUBJECT,
-        ((parts, "Outbox", Overtaken), (parts, "Inbox", HearsAgain)),
+        ((components, "Outbox", Overtaken), (components, "Inbox", HearsAgain)),
         live=Live(
             "a message is sometimes overtaken by later ones, and is still accepted",
             "queue",
@@ -457,7 +463,7 @@ MUTANTS = (
 )
 
 IN_DOUBT = Mutant(
-    "no-answer-taken-for-a-no", "agents", ((parts, "MigrationSource", ResumesInDoubt),)
+    "no-answer-taken-for-a-no", "agents", ((components, "MigrationSource", ResumesInDoubt),)
 )
 """Random runs rarely trigger this bug, so `tests/chaos/virtual/test_agent_moves.py` scripts a
 scenario.
@@ -465,7 +471,7 @@ scenario.
 
 
 STREAMS: tuple[Mutant, ...] = (
-    Mutant("stream-stays-behind", "agents", ((parts, "Streams", StaysBehind),)),
+    Mutant("stream-stays-behind", "agents", ((components, "Streams", StaysBehind),)),
     Mutant("stream-loses-a-piece", "agents", ((streams, "StreamWriter", LosesAPiece),)),
     Mutant("stream-doubles-a-piece", "agents", ((streams, "StreamWriter", DoublesAPiece),)),
     Mutant("stream-begins-again", "agents", ((Activation, "end_streams", begins_again_unseen),)),

@@ -50,7 +50,7 @@ class HelpsItself(local_quota.LocalQuota):
             raise
 
 
-class TrustsItsFirstLook(ledger.Ledger):
+class TrustsItsFirstRead(ledger.Ledger):
     """A written slice is not checked against slices that were written concurrently."""
 
     def ahead(self, part: str) -> int:
@@ -97,7 +97,7 @@ MUTANTS = (
             ("limit-exceeded",),
         ),
     ),
-    Mutant("slice-not-confirmed", "limits", ((local_quota, "Ledger", TrustsItsFirstLook),)),
+    Mutant("slice-not-confirmed", "limits", ((local_quota, "Ledger", TrustsItsFirstRead),)),
     Mutant("slice-forgotten-early", "limits", ((ledger, "life_s", counts_from_its_write),)),
     Mutant(
         "barrier-one-short",

@@ -52,7 +52,7 @@ class Found:
         return self.verdict == "broken" and self.known
 
 
-async def look_for(name: str, test: Live, *, seed: int, seconds: float, folder: str) -> Found:
+async def detect(name: str, test: Live, *, seed: int, seconds: float, folder: str) -> Found:
     """Run one test with the injected bug."""
     options = RunOptions(
         workload=test.workload,
@@ -150,7 +150,7 @@ def main(arguments: list[str] | None = None) -> int:
     seen: list[Found] = []
     for name, (_, test) in [(name, live_mutant(name)) for name in options.names or LIVE_MUTANTS]:
         for seed in range(options.seed, options.seed + options.tries):
-            work = look_for(name, test, seed=seed, seconds=options.seconds, folder=options.folder)
+            work = detect(name, test, seed=seed, seconds=options.seconds, folder=options.folder)
             one = asyncio.run(work)
             print(json.dumps(asdict(one)) if options.json else line_of(one), flush=True)
             if one.found or seed == options.seed + options.tries - 1:

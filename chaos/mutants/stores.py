@@ -13,7 +13,7 @@ from quorate.chaos.mutants.mutant import NO_SUBJECT, REMOVING, Live, Mutant
 from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
-from quorate.consistency.replica import components as parts
+from quorate.consistency.replica import components
 from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.components import ReplicaParts
 from quorate.consistency.replica.definitions import ReplicaConfig
@@ -30,7 +30,7 @@ from quorate.consistency.store.forward import Forward
 from quorate.consistency.store.tokens import Past
 from quorate.hosts.datadir import folder
 from quorate.hosts.datadir.folder import STORES, StoreFolder
-from quorate.hosts.stores import components as store_parts
+from quorate.hosts.stores import components as store_components
 from quorate.hosts.stores.components import StoreParts
 
 Entry = tuple[int, int, int, int]
@@ -385,7 +385,7 @@ MUTANTS = (
     Mutant(
         "bounded-without-a-bound",
         NO_SUBJECT,
-        ((parts, "Freshness", AlwaysFresh),),
+        ((components, "Freshness", AlwaysFresh),),
         live=Live(
             "a bounded read ignores its staleness bound",
             "staleness",
@@ -396,7 +396,7 @@ MUTANTS = (
     Mutant(
         "hint-dropped",
         NO_SUBJECT,
-        ((parts, "UpdateSender", ForgetsTheAbsent), (UpdateReceiver, "_take", takes_gaps)),
+        ((components, "UpdateSender", ForgetsTheAbsent), (UpdateReceiver, "_take", takes_gaps)),
         live=Live(
             "updates that a host missed while unreachable are never sent, and it ignores the gap",
             "sessions",
@@ -407,7 +407,7 @@ MUTANTS = (
     Mutant(
         "updates-skipped",
         NO_SUBJECT,
-        ((parts, "UpdateSender", SkipsSome), (UpdateReceiver, "_take", takes_gaps)),
+        ((components, "UpdateSender", SkipsSome), (UpdateReceiver, "_take", takes_gaps)),
         live=Live(
             "every twentieth replication message is empty, and the receiver ignores the gap",
             "sessions",
@@ -418,7 +418,7 @@ MUTANTS = (
     Mutant(
         "tombstone-collected-early",
         NO_SUBJECT,
-        ((Collector, "cut", cuts_early), (store_parts, "ReplicaConfig", SHORT_LOGS)),
+        ((Collector, "cut", cuts_early), (store_components, "ReplicaConfig", SHORT_LOGS)),
         live=Live(
             "a tombstone is collected before every owner has it",
             REMOVING,
@@ -446,7 +446,7 @@ MUTANTS = (
     Mutant(
         "store-acknowledges-before-fsync",
         NO_SUBJECT,
-        ((ReplicaParts, "_before_commit", acks_before_sync), (parts, "RedoLog", LateLog)),
+        ((ReplicaParts, "_before_commit", acks_before_sync), (components, "RedoLog", LateLog)),
         live=Live(
             "a store's update is acknowledged up to half a second before it is on disk",
             "crdts",

@@ -73,11 +73,11 @@ class Canvas:
             if end < self.begin or fault.begin > self.end:
                 continue
             x1, x2 = self.x(fault.begin), self.x(end)
-            style = f"band {looks(fault)}"
+            style = f"band {style_of(fault)}"
             parts.append(
                 tag("rect", x=x1, y=top, width=max(1.0, x2 - x1), height=bottom - top, class_=style)
             )
-            edge = f"edge {looks(fault)}"
+            edge = f"edge {style_of(fault)}"
             parts.append(tag("line", x1=x1, x2=x1, y1=top, y2=bottom, class_=edge))
             label = str(fault.number)
             room = int((nexts[place] - x1 - 9) / 6.2)
@@ -121,7 +121,7 @@ class Canvas:
         )
 
 
-def looks(fault: Fault) -> str:
+def style_of(fault: Fault) -> str:
     """Return the CSS class for a fault, according to what it affects."""
     if fault.pairs or fault.condition is None:
         return fault.harm

@@ -190,9 +190,9 @@ def picked(frames: Sequence[Frame], most: int) -> list[Frame]:
     seen: set[tuple[Any, ...]] = set()
     ranked: list[tuple[bool, float, int]] = []
     for place, frame in enumerate(frames):
-        look = (frozenset(frame.links.items()), frozenset(frame.hosts.items()))
-        ranked.append((look in seen, frame.begin - frame.end, place))
-        seen.add(look)
+        appearance = (frozenset(frame.links.items()), frozenset(frame.hosts.items()))
+        ranked.append((appearance in seen, frame.begin - frame.end, place))
+        seen.add(appearance)
     places = sorted(place for _, _, place in sorted(ranked)[:most])
     return [frames[place] for place in places]
 
@@ -226,6 +226,6 @@ def sides(hosts: Sequence[str], links: Mapping[Pair, Harm], down: Iterable[str])
     return sorted(found, key=lambda side: (-len(side), side))
 
 
-def looks_worse(links: Mapping[Pair, Harm]) -> list[tuple[Pair, Harm]]:
+def sorted_links(links: Mapping[Pair, Harm]) -> list[tuple[Pair, Harm]]:
     """Sort links for display, with cut links first."""
     return sorted(links.items(), key=lambda item: (item[1] != "cut", item[0]))

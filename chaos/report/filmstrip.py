@@ -10,7 +10,7 @@ import math
 from collections.abc import Sequence
 
 from quorate.chaos.report import units
-from quorate.chaos.report.faults import Frame, Harm, looks_worse, sides
+from quorate.chaos.report.faults import Frame, Harm, sides, sorted_links
 from quorate.chaos.report.markup import Markup, clip, join, tag
 
 FRAMES_MAX = 18
@@ -23,12 +23,12 @@ def strip(frames: Sequence[Frame], hosts: Sequence[str]) -> Markup:
     return tag("ol", join(_frame(frame, hosts) for frame in frames), class_="film")
 
 
-def said(frame: Frame, hosts: Sequence[str]) -> str:
+def description(frame: Frame, hosts: Sequence[str]) -> str:
     """Describe a frame in words."""
     parts = [f"{units.moment(frame.begin)} to {units.moment(frame.end)}"]
     parts += [fault.name for fault in frame.faults]
     for harm in ("cut", "impaired"):
-        pairs = [f"{a} to {b}" for (a, b), kind in looks_worse(frame.links) if kind == harm]
+        pairs = [f"{a} to {b}" for (a, b), kind in sorted_links(frame.links) if kind == harm]
         parts += [f"{harm}: {units.listed(pairs, 12)}"] if pairs else []
     parts += [f"host {host} {condition}" for host, condition in sorted(frame.hosts.items())]
     if frame.calm:
@@ -45,7 +45,7 @@ def _frame(frame: Frame, hosts: Sequence[str]) -> Markup:
         width=SIZE,
         height=SIZE,
         role="img",
-        aria_label=said(frame, hosts),
+        aria_label=description(frame, hosts),
     )
     when = f"{units.moment(frame.begin).removesuffix(' s')}\u2013{units.moment(frame.end)}"
     return tag(

@@ -21,7 +21,7 @@ WATCH = raw("""
 (function () {
   "use strict";
   var frame = document.querySelector("iframe"), before = null;
-  function look() {
+  function poll() {
     fetch("/state").then(function (answer) { return answer.json(); }).then(function (state) {
       var now = JSON.stringify(frame ? [state.latest, state.runs[0]] : state);
       if (before !== null && now !== before) {
@@ -31,7 +31,7 @@ WATCH = raw("""
       before = now;
     }).catch(function () {});
   }
-  setInterval(look, 2000); look();
+  setInterval(poll, 2000); poll();
 })();
 """)
 
@@ -87,8 +87,8 @@ def index(runs: Sequence[Run], latest: str) -> str:
     counted = ("held", "broken", "running")
     counts = {word: sum(run.word == word for run in runs) for word in counted}
     other = len(runs) - sum(counts.values())
-    said = f"{counts['held']} held, {counts['broken']} broken, {other} unknown or invalid"
-    said += f", {counts['running']} running." if counts["running"] else "."
+    summary = f"{counts['held']} held, {counts['broken']} broken, {other} unknown or invalid"
+    summary += f", {counts['running']} running." if counts["running"] else "."
     link = tag("p", tag("a", "Follow the latest run", href="/latest"), f" ({latest})")
     body = tag("section", table(heads, rows, styles), class_="card")
     empty = tag("p", "No run yet: quorate chaos run --workload register --nemesis isolate-leader")
@@ -96,7 +96,7 @@ def index(runs: Sequence[Run], latest: str) -> str:
         "runs",
         [
             tag("h1", units.many(len(runs), "run")),
-            tag("p", said, class_="soft"),
+            tag("p", summary, class_="soft"),
             *([link, body] if runs else [empty]),
         ],
     )

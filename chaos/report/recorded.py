@@ -123,20 +123,20 @@ def recorded(
     """Parse the contents of a run's files. Malformed contents never raise an error."""
     notes: list[str] = []
     body = _run(run, notes)
-    told = mended(history, notes)
+    repaired = mended(history, notes)
     spoken = list(_fault_events(faults, notes))
-    starts = [told.seconds(told.operations[0].start)] if told.operations else []
+    starts = [repaired.seconds(repaired.operations[0].start)] if repaired.operations else []
     starts += [event["t"] for event in spoken]
     zero = min([*starts, *_timeline_start(body)], default=0.0)
-    calls = calls_of(told, zero)
+    calls = calls_of(repaired, zero)
     struck = [
         replace(one, hosts=tuple(_named_hosts(body)))
         if one.name == EVERY and not one.hosts
         else one
         for one in faults_of(spoken, zero)
     ]
-    notes += [note for note in told.notes if note not in notes]
-    return Recorded(name, body, calls, struck, told, zero, notes[:NOTES_MAX])
+    notes += [note for note in repaired.notes if note not in notes]
+    return Recorded(name, body, calls, struck, repaired, zero, notes[:NOTES_MAX])
 
 
 def calls_of(history: History, zero_s: float) -> list[Call]:

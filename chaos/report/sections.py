@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from quorate.chaos.report import charts, figures, filmstrip, recovery, strips, units, workers
 from quorate.chaos.report import faults as fault_facts
-from quorate.chaos.report.canvas import looks
+from quorate.chaos.report.canvas import style_of
 from quorate.chaos.report.grid import Grid, grid
 from quorate.chaos.report.lanes import Example, Marked, lanes, window
 from quorate.chaos.report.markup import Markup, join, tag
@@ -31,7 +31,7 @@ SERVICES_MAX = 200
 
 
 def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -> Markup:
-    said = (
+    caption = (
         "An outage lasts from the first call that waits or fails until the next one succeeds. "
         "The bold rows show the cluster, which serves while any host does. A host has its own "
         f"row if it had an outage. Waits below {units.seconds(OUTAGE_MIN_S)} count as latency, "
@@ -44,7 +44,7 @@ def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -
     return figure(
         "outages",
         "Outages by consistency level",
-        said,
+        caption,
         lambda width: strips.outage_chart(services, record.faults, record.end_s, width),
         legend=legend([*named, *_bands(record)]),
         tips=(strips.outage_tips(services, cells), cells),
@@ -59,7 +59,7 @@ def pace_section(record: Recorded, cells: Grid) -> Markup:
     calm = [f for f in total[: cells.of(_first_fault(record))] if f] or total
     last = cells.of(load[-1].start) if load else 0
     lowest = min(range(1, last) or range(cells.count), key=lambda bucket: total[bucket])
-    said = (
+    caption = (
         f"Median {units.short(statistics.median(calm))} acknowledged calls per second before the "
         f"first fault; lowest {units.short(total[lowest])} at "
         f"{units.moment(cells.begin(lowest))}. Below the axis: "
@@ -73,7 +73,7 @@ def pace_section(record: Recorded, cells: Grid) -> Markup:
     return figure(
         "pace",
         "Throughput: acknowledged calls per second",
-        said,
+        caption,
         lambda width: charts.pace_chart(pace, record.faults, width),
         legend=legend([*named, *_bands(record)]),
         tips=(charts.pace_tips(pace), cells),
@@ -95,7 +95,7 @@ def _first_fault(record: Recorded) -> float:
 
 
 def _bands(record: Recorded) -> list[tuple[str, str]]:
-    found = dict.fromkeys(looks(fault) for fault in record.faults)
+    found = dict.fromkeys(style_of(fault) for fault in record.faults)
     return [(f"band {look}", BAND_WORDS[look]) for look in BAND_WORDS if look in found]
 
 
@@ -109,7 +109,7 @@ def latency_section(record: Recorded, cells: Grid) -> Markup:
         for s in rows
         if s
     ]
-    said = (
+    caption = (
         f"Median, 99th percentile and maximum: {'; '.join(each) or 'nothing was acknowledged'}. "
         "Thick line: median; thin line: 99th percentile; dots: the maximum of a bucket. The "
         "scale is logarithmic, and calls are plotted at their start."
@@ -117,7 +117,7 @@ def latency_section(record: Recorded, cells: Grid) -> Markup:
     return figure(
         "latency",
         "Latency of acknowledged calls",
-        said,
+        caption,
         lambda width: charts.latency_chart(found, cells, record.faults, width),
         tips=(charts.latency_tips(found, cells), cells),
     )
@@ -129,19 +129,19 @@ def who_section(record: Recorded, cells: Grid) -> Markup:
         row: (sum(c.ok for c in line), sum(c.answered for c in line)) for row, line in rows.items()
     }
     worst = min(shares, key=lambda row: shares[row][0] / max(1, shares[row][1]), default=None)
-    said = "Each strip shows one host and level, filled to the share of acknowledged calls."
+    caption = "Each strip shows one host and level, filled to the share of acknowledged calls."
     if worst:
         ok, of = shares[worst]
-        said += (
+        caption += (
             f" Lowest availability: {worst[0]} · {worst[1]}, {units.percent(ok / max(1, of))} of "
             f"{units.many(of, 'call')}."
         )
     if len(rows) > strips.ROWS_MAX:
-        said += f" Drawn: {strips.ROWS_MAX} of {len(rows)} strips."
+        caption += f" Drawn: {strips.ROWS_MAX} of {len(rows)} strips."
     chart = figure(
         "who",
         "Availability by host",
-        said,
+        caption,
         lambda width: strips.availability_chart(rows, cells, record.faults, width),
         legend=legend(
             [
@@ -202,20 +202,20 @@ def network_section(record: Recorded, cells: Grid) -> Markup:
     frames = fault_facts.film(record.faults, record.end_s)
     shown = fault_facts.picked(frames, filmstrip.FRAMES_MAX)
     pairs = strips.faulty_links(record.faults)
-    said = (
+    caption = (
         f"{units.many(len(record.faults), 'fault')} affected {units.many(len(pairs), 'link')} and "
         f"{units.many(len(strips.faulty_hosts(record.faults)), 'host')}. There is one diagram per "
         "change. Filled hosts are on the majority side. A dashed line with a cross is a cut "
         "link, and an arrow shows its direction."
     )
     if len(shown) < len(frames):
-        said += (
+        caption += (
             f" Shown: {len(shown)} of {len(frames)} diagrams, preferring distinct and long states."
         )
     film = tag(
         "section",
         tag("h2", "Network state over time", id="film-title"),
-        tag("p", said, id="film-alt", class_="alt"),
+        tag("p", caption, id="film-alt", class_="alt"),
         filmstrip.strip(shown, record.hosts),
         class_="card",
         id="film",
@@ -246,16 +246,16 @@ def workers_section(
 ) -> Markup:
     wanted = [one.call.worker for one in marked if one.call]
     found, left_out = lanes(record.calls, cells, wanted)
-    said = (
+    caption = (
         f"{units.many(len(found), 'client')}, one per row. Darker cells have more acknowledged "
         "calls. A single refused or unknown call colours its whole bucket."
     )
-    said += f" {units.many(left_out, 'client')} not drawn." if left_out else ""
-    said += " Numbered: the operations of the counterexample." if marked else ""
+    caption += f" {units.many(left_out, 'client')} not drawn." if left_out else ""
+    caption += " Numbered: the operations of the counterexample." if marked else ""
     overview = figure(
         "workers",
         "Outcomes per client",
-        said,
+        caption,
         lambda width: workers.lanes_chart(found, cells, record.faults, marked, width),
         legend=legend(
             [("op ok", "acknowledged"), ("op fail", "refused"), ("op unknown", "unknown")]
@@ -281,20 +281,20 @@ def workers_section(
 
 def example_section(example: Example) -> Markup:
     guilty = [str(number) for number, one in enumerate(example.marked, 1) if one.guilty]
-    said = (
+    caption = (
         f"{units.many(len(example.marked) + example.more, 'operation')} that no correct "
         f"{example.model or 'system'} can produce, in event order and not to scale. A dotted line "
         "marks the end of each operation, so anything to its right started later."
     )
     if guilty and len(guilty) < len(example.marked):
-        said += f" Reported by the checker: {units.listed(guilty, 12)}."
+        caption += f" Reported by the checker: {units.listed(guilty, 12)}."
     if example.more:
-        said += f" Drawn: the first {len(example.marked)}."
+        caption += f" Drawn: the first {len(example.marked)}."
     drawing = tag("pre", "\n".join(example.drawing), tabindex=0)
     return figure(
         "example",
         f"The counterexample{': ' + example.kind if example.kind else ''}",
-        said,
+        caption,
         lambda width: workers.example_chart(example.marked, width),
         below=tag("div", folded("The same as text", drawing), class_="screen"),
     )

@@ -99,8 +99,8 @@ class Pages:
     async def state(self, request: web.Request) -> web.Response:
         """Return the list of runs, which pages poll to detect changes."""
         runs = await asyncio.to_thread(self._runs)
-        said = [[run.name, run.word] for run in runs]
-        return web.json_response({"latest": self._latest(), "runs": said})
+        verdicts = [[run.name, run.word] for run in runs]
+        return web.json_response({"latest": self._latest(), "runs": verdicts})
 
     async def latest(self, request: web.Request) -> web.Response:
         return _html(overview.follower(self._latest()))

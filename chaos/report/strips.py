@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
-from quorate.chaos.report.faults import Fault, Pair, looks_worse, state_of
+from quorate.chaos.report.faults import Fault, Pair, sorted_links, state_of
 from quorate.chaos.report.figures import Cell, Row
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, clip, join, tag
@@ -50,15 +50,15 @@ def _strip(canvas: Canvas, cells: Grid, row: Sequence[Cell], y: float) -> Markup
     parts: list[str] = []
     high = ROW - 5.0
     begun = 0
-    looks = [_look(cell) for cell in row]
-    for bucket in range(1, len(looks) + 1):
-        if bucket < len(looks) and looks[bucket] == looks[begun]:
+    fills = [_fill(cell) for cell in row]
+    for bucket in range(1, len(fills) + 1):
+        if bucket < len(fills) and fills[bucket] == fills[begun]:
             continue
-        look, x1, x2 = looks[begun], canvas.x(cells.begin(begun)), canvas.x(cells.stop(bucket - 1))
+        fill, x1, x2 = fills[begun], canvas.x(cells.begin(begun)), canvas.x(cells.stop(bucket - 1))
         begun = bucket
-        if look is None:
+        if fill is None:
             continue
-        share, style = look
+        share, style = fill
         wide = max(0.8, x2 - x1)
         if share < 1:
             parts.append(tag("rect", x=x1, y=y, width=wide, height=high, class_=style))
@@ -70,7 +70,7 @@ def _strip(canvas: Canvas, cells: Grid, row: Sequence[Cell], y: float) -> Markup
     return join([base, *parts])
 
 
-def _look(cell: Cell) -> tuple[float, str] | None:
+def _fill(cell: Cell) -> tuple[float, str] | None:
     """Return the success rate in twelfths, and the CSS class of the remainder."""
     share = cell.share
     if share is None:
@@ -89,8 +89,8 @@ def availability_tips(rows: Mapping[Row, Sequence[Cell]], cells: Grid) -> list[s
         for (host, level), row in list(rows.items())[:ROWS_MAX]:
             share = row[bucket].share
             if share is not None and share < 1:
-                said = "waits" if not row[bucket].answered else units.percent(share)
-                each.append(f"{host} {level}: {said}")
+                label = "waits" if not row[bucket].answered else units.percent(share)
+                each.append(f"{host} {level}: {label}")
         tips.append(" · ".join(each[:8]) or "all answers acknowledged")
     return tips
 
@@ -202,7 +202,7 @@ def links_tips(faults: Sequence[Fault], cells: Grid) -> list[str]:
         running = [f for f in faults if f.begin <= middle < f.lasts_until(cells.end_s)]
         links, hosts = state_of(running)
         each = [f"{fault.number} {fault.label}" for fault in running]
-        each += [f"{a}→{b} {harm}" for (a, b), harm in looks_worse(links)[:8]]
+        each += [f"{a}→{b} {harm}" for (a, b), harm in sorted_links(links)[:8]]
         each += [f"host {host} {condition}" for host, condition in sorted(hosts.items())]
         tips.append(" · ".join(each) or "all links open")
     return tips

@@ -24,7 +24,7 @@ ANOMALIES_MAX = 12
 LEVEL_TILES_MAX = 16
 EXPECTATIONS_MAX = 100
 NOT_MEASURED = "\u2013"
-SAYS = {
+CONCLUSIONS = {
     "held": "All invariants held.",
     "broken": "An invariant was violated.",
     "unknown": "The result is inconclusive.",
@@ -42,9 +42,9 @@ def word_of(run: Mapping[str, Any]) -> str:
     own = run.get("verdict")
     if own in WORDS:
         return str(own)
-    said = {str(one.get("verdict")) for one in verdicts_of(run)}
+    conclusions = {str(one.get("verdict")) for one in verdicts_of(run)}
     for word in ("invalid", "broken", "unknown", "held"):
-        if word in said:
+        if word in conclusions:
             return word
     return "unknown"
 
@@ -126,7 +126,7 @@ def _conclusion(run: Mapping[str, Any]) -> str:
         return "The test failed."
     if word == "held" and results:
         return "All expectations were met, and all invariants held."
-    return SAYS[word]
+    return CONCLUSIONS[word]
 
 
 def banner(record: Recorded) -> Markup:
@@ -145,14 +145,14 @@ def banner(record: Recorded) -> Markup:
     more = len(reasons) - len(strings)
     if more > 0 and word != "held":
         strings.append(tag("p", f"And {units.many(more, 'more reason', 'more reasons')} below."))
-    said = tag("p", tag("b", _conclusion(record.run)))
+    conclusions = tag("p", tag("b", _conclusion(record.run)))
     for text in strings_of(record.run.get("description"))[:1]:
         strings.append(tag("p", f"Scenario: {clip(text, 600)}", class_="soft"))
     return tag(
         "section",
         sign(word),
         head,
-        tag("div", said, join(strings)),
+        tag("div", conclusions, join(strings)),
         class_=f"verdict t-{word}",
         id="verdict",
     )

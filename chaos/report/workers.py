@@ -141,11 +141,11 @@ def example_chart(marked: Sequence[Marked], width: int) -> Markup:
             parts.append(tag("line", x1=x2, x2=x2, y1=y + 36, y2=bottom, class_="ended"))
         parts.append(tag("rect", x=x1, y=y + 22, width=x2 - x1, height=14, rx=3, class_=style))
         parts.append(_pin(x1, y + 29, number))
-        parts.append(_told(canvas, one, (x1, x2), y + 15))
+        parts.append(_bar_label(canvas, one, (x1, x2), y + 15))
     return canvas.svg(bottom + 6, *parts, label="example", aligned=False)
 
 
-def _told(canvas: Canvas, one: Marked, bar: tuple[float, float], y: float) -> Markup:
+def _bar_label(canvas: Canvas, one: Marked, bar: tuple[float, float], y: float) -> Markup:
     """Draw an operation's description above its bar, aligned wherever there is room."""
     letters = 46 if canvas.narrow else 110
     text = clip(f"{one.process}  {one.what}", letters)

@@ -100,7 +100,7 @@ async def come_and_go(host: Host, number: int, size: int) -> None:
     await asyncio.gather(*(host.agents.stop(name) for name in names))
 
 
-def look(minute: float, hosts: list[Host]) -> Sample:
+def take_sample(minute: float, hosts: list[Host]) -> Sample:
     """Measure the current memory and disk use."""
     gc.collect()
     blocks, records, size_bytes = sys.getallocatedblocks(), 0, 0
@@ -137,7 +137,7 @@ def endure(
                     number += 1
                     await asyncio.sleep(ROUND_S)
                 await asyncio.sleep(max(0.0, until - loop.time()))
-                samples.append(look((loop.time() - began) / 60, all_hosts))
+                samples.append(take_sample((loop.time() - began) / 60, all_hosts))
                 tell(samples[-1])
             await cluster.stop()
 

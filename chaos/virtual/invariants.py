@@ -37,20 +37,20 @@ class Guard:
 
     def begin(self) -> None:
         """Start polling."""
-        self._look()
+        self._check()
 
     def forget_holders(self) -> None:
         """The cluster was replaced, and the new one need not know who held its locks."""
         self._claims.clear()
 
-    def _look(self) -> None:
-        self._look_at_agents()
-        self._look_at_claims()
-        self._world.queue.after(CHECK_S, self._look)
+    def _check(self) -> None:
+        self._check_agents()
+        self._check_claims()
+        self._world.queue.after(CHECK_S, self._check)
 
     # --- agents -----------------------------------------------------------------------------------
 
-    def _look_at_agents(self) -> None:
+    def _check_agents(self) -> None:
         held: dict[tuple[str, int], str] = {}
         for machine in self._world.running():
             assert machine.host is not None
@@ -82,7 +82,7 @@ class Guard:
         if claim not in self._claims.setdefault(key, []):
             self._claims[key].append(claim)
 
-    def _look_at_claims(self) -> None:
+    def _check_claims(self) -> None:
         for (kind, name), claims in self._claims.items():
             claims[:] = [one for one in claims if not one.lost and not one._group.stopped]
             if any(len(claims) > one._slots for one in claims):

@@ -427,7 +427,7 @@ class MeshNetwork(Network):
         life, paused_at = self.hosts[host_id].life, self.queue.now
         self._paused_at[host_id] = paused_at
 
-        def look() -> None:
+        def check_silence() -> None:
             is_same_pause = self._paused_at[host_id] == paused_at  # it answers between pauses
             if life is None or life.over or not life.paused or not is_same_pause:
                 return
@@ -435,4 +435,4 @@ class MeshNetwork(Network):
                 if link.target == host_id and link.up:
                     self.cut(link, notice_s=self.rng.random() * 0.1)
 
-        self.queue.after(SILENCE_S, look)
+        self.queue.after(SILENCE_S, check_silence)

@@ -170,16 +170,16 @@ class Run:
             learners.admit(world, machine)
         for subject in self.subjects:
             subject.begin()
-        self._look()
+        self._check()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         leader = self.world.leader()
         if leader is not None and leader.id != self._leader:
             self._leader = leader.id
             self.world.transcript.note(leader.id, "leads")
         for subject in self.subjects:
             subject.look()
-        self.world.queue.after(CHECK_S, self._look)
+        self.world.queue.after(CHECK_S, self._check)
 
     def _missing(self) -> str:
         busy = (subject.operating() for subject in self.subjects)

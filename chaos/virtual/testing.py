@@ -111,7 +111,7 @@ class VirtualRun(RunningCluster):
         self._calmed &= not faults
         injection, was_calm = self.faults, self._calmed
         struck, calls = len(injection.struck), injection.calls
-        with self._told(), changed((*self._guard.changes(), *injection.changes())):
+        with self._explained(), changed((*self._guard.changes(), *injection.changes())):
             if faults is not False and not was_calm:
                 injection.begin()
             elif self._is_recovering:
@@ -205,7 +205,7 @@ class VirtualRun(RunningCluster):
         await self._recover(timeout)
 
     @contextmanager
-    def _told(self) -> Generator[None]:
+    def _explained(self) -> Generator[None]:
         """Add the timeline to any exception."""
         try:
             with self.cluster.world.isolated():

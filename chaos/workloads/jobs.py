@@ -147,25 +147,25 @@ def check_jobs(history: History) -> Verdict:
     put, taken, done = (
         [(str(op.key), op.value) for op in answered if op.f == f] for f in ("put", "take", "done")
     )
-    looks = [op for op in answered if op.f == "ends"]
+    reads = [op for op in answered if op.f == "ends"]
     found = [
         Anomaly("job", t, (op,))
-        for op in looks
+        for op in reads
         for t in evaluate(dict(put), taken, done, op.result)
     ]
     stored = [op for op in answered if op.f == "stored"]
     found += (
         Anomaly("job", t, (op,)) for op in stored for t in job_options.evaluate(answered, op.result)
     )
-    for look in looks:
-        found += failed_but_applied(history, "put", lambda op: op.key, look.result)
+    for read in reads:
+        found += failed_but_applied(history, "put", lambda op: op.key, read.result)
         found += failed_but_applied(
-            history, "done", lambda op: (op.key, op.value), look.result.items()
+            history, "done", lambda op: (op.key, op.value), read.result.items()
         )
-    for look in stored:
-        keyed = set(look.result[job_options.KEYED])
+    for read in stored:
+        keyed = set(read.result[job_options.KEYED])
         found += failed_but_applied(history, "put-many", lambda op: f"{op.key}:0", keyed)
-    doubts = [] if looks and stored else ["the final state of the jobs could not be read"]
+    doubts = [] if reads and stored else ["the final state of the jobs could not be read"]
     return evaluated("jobs", len(put), found, history=history, unknown=doubts)
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 ELECTIONS = 4
 TTL_S = 2.0
-LOOKS = 4
+READS = 4
 
 
 class LeasesWorkload(Workload):
@@ -47,7 +47,7 @@ class LeasesWorkload(Workload):
             op.ok()
         if lease is None or not op.done:
             return
-        for _ in range(LOOKS):
+        for _ in range(READS):
             async with client.op("look", key, level="linearizable") as op:
                 there = await kv.get(key, timeout=CALL_S) is not None
                 op.ok([there, lease.remaining > 0])

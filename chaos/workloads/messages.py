@@ -168,13 +168,13 @@ def check_messages(history: History) -> Verdict:
     """
     tells = [op for op in history.operations if op.f == "tell"]
     answered = {op.value[0]: op for op in tells if op.outcome == "ok"}
-    looks = [op for op in history.operations if op.f == "books" and op.outcome == "ok"]
+    reads = [op for op in history.operations if op.f == "books" and op.outcome == "ok"]
     found = [
         Anomaly("message", text, (op,))
-        for op in looks
+        for op in reads
         for text in evaluate(op.result, {request: str(op.key) for request, op in answered.items()})
     ]
-    handled = {one for op in looks for book in op.result.values() for one in book["requests"]}
+    handled = {one for op in reads for book in op.result.values() for one in book["requests"]}
     found += failed_but_applied(history, "tell", lambda op: op.value[0], handled)
     for op in history.operations:
         if op.f == "repeat" and op.outcome == "ok":
@@ -182,7 +182,7 @@ def check_messages(history: History) -> Verdict:
             if op.result != first.result:
                 text = f"request {op.value[0]} to {op.key} got another answer when repeated"
                 found.append(Anomaly("message", text, (first, op)))
-    doubts = [] if looks else ["messages were still pending, or the books could not be confirmed"]
+    doubts = [] if reads else ["messages were still pending, or the books could not be confirmed"]
     return evaluated("messages", len(tells), found, history=history, unknown=doubts)
 
 

@@ -88,12 +88,12 @@ def check_bindings(history: History) -> Verdict:
         if other[0] != holder:
             text = f"{op.key!r}: epoch {epoch} binds {show(other[0])} and {show(holder)}"
             found.append(Anomaly("two-bindings", text, (other[1], op)))
-    looks = [op for op in history.operations if op.f == "look" and op.outcome == "ok"]
+    lookups = [op for op in history.operations if op.f == "look" and op.outcome == "ok"]
     grants = [op for op in history.operations if op.f == "acquire" and _binding(op)]
-    found += _stale(looks, grants)
+    found += _stale(lookups, grants)
     holders = {holder for holder, _ in bindings.values()}
     found += failed_but_applied(history, "acquire", lambda op: op.value, holders)
-    return evaluated("bindings", len(looks) + len(grants), found, history=history)
+    return evaluated("bindings", len(lookups) + len(grants), found, history=history)
 
 
 def _binding(op: Operation) -> tuple[Any, int] | None:
@@ -104,10 +104,10 @@ def _binding(op: Operation) -> tuple[Any, int] | None:
     return (op.result[0], int(op.result[1])) if op.f == "look" else None
 
 
-def _stale(looks: list[Operation], grants: list[Operation]) -> list[Anomaly]:
+def _stale(lookups: list[Operation], grants: list[Operation]) -> list[Anomaly]:
     """Check that no linearizable lookup sees an epoch below one acknowledged before it began."""
     found: list[Anomaly] = []
-    for op, before in with_highest_grant(looks, grants):
+    for op, before in with_highest_grant(lookups, grants):
         if op.level == "linearizable" and (seen := _binding(op)) and seen[1] < before.result:
             text = f"{op.key!r}: {op.where} shows epoch {seen[1]} after {before.result} was bound"
             found.append(Anomaly("stale-binding", text, (before, op)))

@@ -39,9 +39,9 @@ STEPS_MAX = 9
 FAILING = 0.2
 PATIENT_S = 60.0
 """The timeout of calls that are made without faults."""
-LOOK_PAUSE_S = 0.5
+POLL_S = 0.5
 END_WITHIN_S = 45.0
-STILL_LOOKS = 40
+UNCHANGED_POLLS = 40
 """Runs count as stuck if no step ends during this many successful polls."""
 OPEN = "no end"
 """The placeholder result of an unfinished run."""
@@ -193,7 +193,7 @@ class RunsWorkload(Workload):
                     op.ok({"answers": answers, "books": books, "settled": confirmed})
             if op.done or stuck is None:
                 return
-            await client.pause(LOOK_PAUSE_S)
+            await client.pause(POLL_S)
 
     def check(self, history: History) -> Verdict:
         return check_runs(history)
@@ -245,9 +245,9 @@ async def _wait_settled(client: Client, until: float) -> set[str] | None:
         with suppress(QuorateError):
             steps = {run.id: run.describe()["steps"] for run in await open_runs(client)}
             still, before = (still + 1 if steps == before else 0), steps
-            if not steps or still >= STILL_LOOKS:
+            if not steps or still >= UNCHANGED_POLLS:
                 return set(steps)
-        await client.pause(LOOK_PAUSE_S)
+        await client.pause(POLL_S)
     return None
 
 
@@ -266,11 +266,11 @@ def check_runs(history: History) -> Verdict:
     An unacknowledged start is checked too if it left any trace before the final read.
     """
     starts = [op for op in history.operations if op.f == "start"]
-    looks = [op for op in history.operations if op.f == "ends" and op.outcome == "ok"]
-    if not looks:
+    reads = [op for op in history.operations if op.f == "ends" and op.outcome == "ok"]
+    if not reads:
         doubt = "the final state of the runs could not be read"
         return evaluated("runs", len(starts), [], history=history, unknown=[doubt])
-    ends = looks[-1].result
+    ends = reads[-1].result
     steps: defaultdict[Key, list[Operation]] = defaultdict(list)
     for op in sorted(history.operations, key=lambda op: op.start):
         if op.f == "step":
@@ -281,7 +281,7 @@ def check_runs(history: History) -> Verdict:
     for op in starts:
         job, answer = Job(*op.value), ends["answers"].get(op.key)
         deeds = [Deed(*one.value) for one in steps[op.key]]
-        began = any(one.invoked < looks[-1].invoked for one in steps[op.key])
+        began = any(one.invoked < reads[-1].invoked for one in steps[op.key])
         if answer == OPEN and not ends["settled"]:
             at_work += 1
         elif op.outcome == "ok" or answer is not None or began:

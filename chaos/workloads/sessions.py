@@ -75,10 +75,10 @@ class SessionsWorkload(Workload):
     def check(self, history: History) -> list[Verdict]:
         bound = part(history, lambda op: op.session is not None)
         kept = part(history, lambda op: op.f in ("add", "final"))
-        return [models.check("session", told(bound)), models.check("crdt", kept)]
+        return [models.check("session", with_versions(bound)), models.check("crdt", kept)]
 
 
-def told(history: History) -> History:
+def with_versions(history: History) -> History:
     """Add version vectors to a history.
 
     Adds are numbered per session and key. A read has seen a session's adds up to the first

@@ -258,8 +258,8 @@ def evaluate(
         yield f"the consumer group never processed {min(left)!r}"
     for desk, sums in ending["sums"].items():
         heard = [value for value in log if value.split()[1] == desk]
-        said = [value for value in heard if value.startswith("turn")]
-        for what, due in (("heard", heard), ("said", said)):
+        published = [value for value in heard if value.startswith("turn")]
+        for what, due in (("heard", heard), ("said", published)):
             if sums[what] != summed(due):
                 yield (
                     f"agent {desk} {'received' if what == 'heard' else 'published'} "

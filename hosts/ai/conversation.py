@@ -167,7 +167,7 @@ def entry_of(event: Any, place: int) -> Entry:
                 lines = list(_lines(messages))
             except ValueError as error:
                 raise UsageError(f"an exchange cannot be read: {error!s:.300}") from error
-            chars = sum(len(said) for _, said in lines)
+            chars = sum(len(line) for _, line in lines)
             for part in (part for message in messages for part in message.parts):
                 if isinstance(part, UserPromptPart):
                     chars += files.chars_of(part.content) - len(files.shown(part.content))
@@ -315,9 +315,9 @@ class Conversation:
 
     def context(self) -> list[ModelMessage]:
         first, summary = self.window()
-        told = [_plain("user", SUMMARY_PREFIX + summary)] if summary else []
+        opening = [_plain("user", SUMMARY_PREFIX + summary)] if summary else []
         kept = [one for entry in self.entries[first:] for one in messages_of(entry.event)]
-        return [*told, *_with_results(kept)]
+        return [*opening, *_with_results(kept)]
 
     def context_chars(self) -> int:
         first, summary = self.window()
@@ -350,8 +350,8 @@ class Conversation:
         """Return the text to summarise for the first `covers` entries."""
         first, summary = self.window()
         lines = [line for entry in self.entries[first:covers] for line in entry.lines]
-        said = [f"{role}: {text}" for role, text in lines if role != "note"]
-        return "\n".join([f"earlier: {summary}", *said] if summary else said)
+        spoken = [f"{role}: {text}" for role, text in lines if role != "note"]
+        return "\n".join([f"earlier: {summary}", *spoken] if summary else spoken)
 
     def note(self, covers: int, summary: str) -> Event:
         count = self.forgotten + sum(len(entry.lines) for entry in self.entries[:covers])

@@ -97,8 +97,8 @@ class Draft(AbstractCapability[Any]):
             raise
         except Exception as error:
             # The library wraps what the model is meant to hear.
-            if isinstance(told := error.__cause__ or error, ModelRetry | ToolFailed):
-                self._results[key] = _Result(told.message, "failed")
+            if isinstance(cause := error.__cause__ or error, ModelRetry | ToolFailed):
+                self._results[key] = _Result(cause.message, "failed")
             raise
         self._results[key] = _returned(result)
         return result

@@ -117,8 +117,8 @@ class StandIn:
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         try:
             body = await request.json()
-            said: Any = body["messages"][-1]["content"]
-            question = said if isinstance(said, str) else said[-1].get("text", "")
+            content: Any = body["messages"][-1]["content"]
+            question = content if isinstance(content, str) else content[-1].get("text", "")
         except (ValueError, LookupError, TypeError, AttributeError):
             return _refusal(400)
         self.requests.append(RecordedRequest(request.headers.get("Idempotency-Key", ""), body))

@@ -344,19 +344,19 @@ class LabCluster:
         await self._together(one, self.answering)
         return found
 
-    async def look(self) -> dict[str, dict[str, Any]]:
+    async def counters(self) -> dict[str, dict[str, Any]]:
         """Return the counters of each host that answers."""
-        answers = await self._ask_all("fault", which="look")
+        answers = await self._ask_all("fault", which="counters")
         return {host: answer for host, answer in answers.items() if answer.get("ok")}
 
     async def leader(self, within_s: float = 5.0) -> str:
         """Return the host that claims leadership in the highest term. Raises `LabError`."""
         until = time.monotonic() + within_s
         while True:
-            said = await self.statuses()
-            leading = [h for h, one in said.items() if one.get("role") == "leader"]
+            statuses = await self.statuses()
+            leading = [h for h, one in statuses.items() if one.get("role") == "leader"]
             if leading:
-                return max(leading, key=lambda h: int(said[h].get("term") or 0))
+                return max(leading, key=lambda h: int(statuses[h].get("term") or 0))
             if time.monotonic() > until:
                 raise LabError(f"no leader after {within_s:g} s")
             await asyncio.sleep(ASK_AGAIN_S)

@@ -1,8 +1,8 @@
 """In-process faults of a host's disk, clock, Raft group and agents. Runs in the worker.
 
 Each command injects one fault through the host's API or `quorate.hosts.runtime.dependencies`. The
-reply counts what was done, so that a fault without effect is noticed. `look` only reads counters,
-and `heal` undoes lasting faults.
+reply counts what was done, so that a fault without effect is noticed. `counters` only reads
+counters, and `heal` undoes lasting faults.
 
     prepare(host)                                       # before the host starts
     await inject_fault(host, {"which": "disk-full"})    # see `INJECTIONS`
@@ -199,7 +199,7 @@ async def undrain(host: Host, order: Order) -> Answer:
 # --- counters -------------------------------------------------------------------------------------
 
 
-async def look(host: Host, order: Order) -> Answer:
+async def counters(host: Host, order: Order) -> Answer:
     """Return this host's counters and Raft state.
 
     For each peer, `heard` counts received bytes, `connections` inbound connections, and `connects`
@@ -225,7 +225,7 @@ async def look(host: Host, order: Order) -> Answer:
 
 
 INJECTIONS: Final[Mapping[str, Callable[[Host, Order], Awaitable[Answer]]]] = {
-    "look": look,
+    "counters": counters,
     "heal": heal,
     "disk-full": disk_full,
     "fsync-fails": fsync_fails,

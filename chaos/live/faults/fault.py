@@ -20,8 +20,8 @@ from quorate.chaos.process.errors import LabError
 
 ORDER_S = 12.0
 LEADER_S = 5.0
-Look = Mapping[str, Mapping[str, Any]]
-"""The counters of each responsive host; see `quorate.chaos.live.cluster.host_faults.look`."""
+Counters = Mapping[str, Mapping[str, Any]]
+"""The counters of each responsive host; see `quorate.chaos.live.cluster.host_faults.counters`."""
 
 
 class LinksApi(Protocol):
@@ -60,7 +60,7 @@ class ClusterApi(Protocol):
     async def order(
         self, host: str, do: str, timeout_s: float = ..., **fields: Any
     ) -> dict[str, Any]: ...
-    async def look(self) -> Look: ...
+    async def counters(self) -> Counters: ...
     async def leader(self, within_s: float = ...) -> str: ...
     async def heal(self) -> None: ...
 
@@ -143,7 +143,7 @@ class Affected:
     pairs: list[Pair] = field(default_factory=list[Pair])
     facts: dict[str, Any] = field(default_factory=dict[str, Any])
 
-    def told(self) -> dict[str, Any]:
+    def as_event(self) -> dict[str, Any]:
         return {
             "hosts": list(self.hosts),
             "pairs": [list(pair) for pair in self.pairs],
@@ -206,7 +206,7 @@ class ActiveFault(Fault):
     async def begin(self, scene: Scene) -> Mapping[str, Any]:
         await self.choose(scene)
         self._task = asyncio.ensure_future(self._act(scene))
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def choose(self, scene: Scene) -> None:
         """Choose the targets. By default, they are all hosts."""

@@ -114,9 +114,9 @@ class Membership(ActiveFault):
                 leader = await scene.cluster.leader()
             except LabError:
                 continue
-            look = await scene.cluster.look()
-            if leader in look:
-                return any(row[0] == host for row in look[leader]["members"])
+            counters = await scene.cluster.counters()
+            if leader in counters:
+                return any(row[0] == host for row in counters[leader]["members"])
         raise LabError("cannot read the membership, because there is no leader")
 
     async def _bring_back(self, scene: Scene) -> None:
@@ -202,7 +202,7 @@ class Drain(Fault):
         self.affected.hosts = [host]
         scene.cluster.inside.setdefault(host, set()).add("drain")
         self._draining = asyncio.ensure_future(scene.inject_fault(host, "drain"))
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def shown(self, scene: Scene) -> Shown:
         task = self._draining

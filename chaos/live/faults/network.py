@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults import partitions
-from quorate.chaos.live.faults.fault import ActiveFault, Fault, Look, Scene, Shown
+from quorate.chaos.live.faults.fault import ActiveFault, Counters, Fault, Scene, Shown
 from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
@@ -31,12 +31,12 @@ NO_PACKETS = (
 )
 
 
-def numbers(look: Look, pair: Pair) -> dict[str, float] | None:
+def numbers(counters: Counters, pair: Pair) -> dict[str, float] | None:
     """Return the counters of a link, or None if either of its hosts did not respond.
 
     The receiver counts `heard`, `reads` and `connections`; the sender, `connects` and `rtt_ms`.
     """
-    sender, listener = look.get(pair[0]), look.get(pair[1])
+    sender, listener = counters.get(pair[0]), counters.get(pair[1])
     if sender is None or listener is None:
         return None
     found = {
@@ -70,7 +70,7 @@ class LinkFault(Fault):
     def __init__(self) -> None:
         super().__init__()
         self._changes: dict[Pair, Condition] = {}
-        self._before: Look = {}
+        self._before: Counters = {}
 
     @classmethod
     @abstractmethod
@@ -94,10 +94,10 @@ class LinkFault(Fault):
         self._changes = {pair: new for pair, new in wanted.items() if state[pair] == OPEN}
         if not self._changes:
             raise LabError("all of its links already have another fault")
-        earlier = await cluster.look()
+        earlier = await cluster.counters()
         await cluster.links.apply(self._changes)
         await scene.sleep(SETTLE_S)
-        later = await cluster.look()
+        later = await cluster.counters()
         # The baseline for counts is after the change; for round-trip times, it is before.
         self._before = {
             h: {**later[h], "rtt_ms": earlier[h]["rtt_ms"]} for h in later if h in earlier
@@ -106,13 +106,13 @@ class LinkFault(Fault):
         self.affected.hosts = [one] if self.wants != "any" else _touched_most(self._changes)
         kinds = sorted({condition.kind for condition in self._changes.values()})
         self.affected.facts = {"kinds": kinds}
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def shown(self, scene: Scene) -> Shown:
-        look = await scene.cluster.look()
+        counters = await scene.cluster.counters()
         seen, showed = 0, 0
         for pair, condition in self._changes.items():
-            before, now = numbers(self._before, pair), numbers(look, pair)
+            before, now = numbers(self._before, pair), numbers(counters, pair)
             if before is None or now is None:
                 continue
             seen += 1
@@ -217,8 +217,8 @@ class Flapping(ActiveFault):
     def __init__(self) -> None:
         super().__init__()
         self._down: list[Pair] = []
-        self._before: Look = {}
-        self._cut: Look = {}
+        self._before: Counters = {}
+        self._cut: Counters = {}
         """The counters just after the first disconnection."""
         self._silent = 0
         """The number of links that were silent during the first disconnection."""
@@ -231,7 +231,7 @@ class Flapping(ActiveFault):
             raise LabError("all of its links already have another fault")
         self.affected.hosts = [host]
         self.affected.facts = {"kinds": ["black_hole", "refused"]}
-        self._before = await scene.cluster.look()
+        self._before = await scene.cluster.counters()
 
     async def act(self, scene: Scene) -> None:
         """Disconnect and reconnect the host once."""
@@ -242,31 +242,31 @@ class Flapping(ActiveFault):
         first = not self._cut
         if first:
             await scene.sleep(SETTLE_S)
-            self._cut = await scene.cluster.look()
+            self._cut = await scene.cluster.counters()
         await scene.sleep(scene.rng.uniform(0.3, 1.5))
         if first:
-            self._silent = self._silent_since_cut(await scene.cluster.look())
+            self._silent = self._silent_since_cut(await scene.cluster.counters())
         await links.heal(self._down)
         self._down = []
         self.acts += 1
         await scene.sleep(scene.rng.uniform(0.3, 1.5))
 
-    def _silent_since_cut(self, look: Look) -> int:
+    def _silent_since_cut(self, counters: Counters) -> int:
         return sum(
             effect("refused", before, now, 0)
             for pair in self.affected.pairs
-            if (before := numbers(self._cut, pair)) and (now := numbers(look, pair))
+            if (before := numbers(self._cut, pair)) and (now := numbers(counters, pair))
         )
 
     async def shown(self, scene: Scene) -> Shown:
-        look = await scene.cluster.look()
+        counters = await scene.cluster.counters()
         down = f"{self.acts} times down and up"
         for pair in self.affected.pairs:
-            before, now = numbers(self._before, pair), numbers(look, pair)
+            before, now = numbers(self._before, pair), numbers(counters, pair)
             if before is not None and now is not None and effect("limited", before, now, 0):
                 return Shown(True, f"{down}, and links reconnected")
         if not self.acts and self._cut:
-            silent = self._silent_since_cut(look)
+            silent = self._silent_since_cut(counters)
             return Shown(silent > 0, f"down for the first time: {silent} links are silent")
         return Shown(self._silent > 0, f"{down}, {self._silent} links were silent the first time")
 

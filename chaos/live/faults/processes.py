@@ -27,7 +27,7 @@ class Kill(Fault):
         self.affected.hosts = [host]
         self.affected.facts = {"life": scene.cluster.lives(host)}
         await self.take_down(scene, host)
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def take_down(self, scene: Scene, host: str) -> None:
         await scene.cluster.kill(host)
@@ -62,7 +62,7 @@ class Pause(Fault):
         host = await scene.leader_often()
         scene.cluster.pause(host)
         self.affected.hosts = [host]
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def shown(self, scene: Scene) -> Shown:
         [host] = self.affected.hosts
@@ -93,7 +93,7 @@ class RestartAll(Fault):
             await cluster.start_host(host)
 
         await asyncio.gather(*(start(host, scene.rng.uniform(*DOWN_S)) for host in hosts))
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def shown(self, scene: Scene) -> Shown:
         lives = self.affected.facts["lives"]
@@ -148,7 +148,7 @@ class Nothing(Fault):
     hosts_min = 1
 
     async def begin(self, scene: Scene) -> Mapping[str, Any]:
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def shown(self, scene: Scene) -> Shown:
         return Shown(True, "no effect expected")

@@ -36,19 +36,19 @@ class Inside(Fault):
         host = await scene.leader_often()
         self.affected.hosts = [host]
         self.affected.facts = {**self.details(scene), "life": scene.cluster.lives(host)}
-        look = await scene.cluster.look()
-        self._affected_before = int(look.get(host, {}).get("commits_hurt", 0))
+        counters = await scene.cluster.counters()
+        self._affected_before = int(counters.get(host, {}).get("commits_hurt", 0))
         details = {name: value for name, value in self.affected.facts.items() if name != "life"}
         scene.cluster.inside.setdefault(host, set()).add(self.name)
         await scene.inject_fault(host, self.name, **details)
-        return self.affected.told()
+        return self.affected.as_event()
 
     async def shown(self, scene: Scene) -> Shown:
         [host] = self.affected.hosts
         if host not in scene.cluster.up or scene.cluster.lives(host) > self.affected.facts["life"]:
             return Shown(True, f"host {host} stopped serving")
-        look = await scene.cluster.look()
-        count = int(look.get(host, {}).get("commits_hurt", 0)) - self._affected_before
+        counters = await scene.cluster.counters()
+        count = int(counters.get(host, {}).get("commits_hurt", 0)) - self._affected_before
         return Shown(count > 0, f"{count} commits of host {host} were affected")
 
     async def end(self, scene: Scene) -> None:
@@ -96,6 +96,6 @@ class ClockJump(Inside):
 
     async def shown(self, scene: Scene) -> Shown:
         [host] = self.affected.hosts
-        look = await scene.cluster.look()
-        ahead_s = float(look.get(host, {}).get("ahead_s", 0.0))
+        counters = await scene.cluster.counters()
+        ahead_s = float(counters.get(host, {}).get("ahead_s", 0.0))
         return Shown(ahead_s != 0.0, f"the wall clock of host {host} is off by {ahead_s:g} s")

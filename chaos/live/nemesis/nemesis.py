@@ -150,8 +150,8 @@ class Nemesis:
     def _tell(
         self, fault: Fault, phase: str, at: float, affected: Mapping[str, Any], **more: Any
     ) -> None:
-        told = {"k": "fault", "name": fault.name, "phase": phase, "t": at, **affected, **more}
-        self._on_fault(told)
+        event = {"k": "fault", "name": fault.name, "phase": phase, "t": at, **affected, **more}
+        self._on_fault(event)
 
 
 async def _to_the_end(work: Any) -> Any:

@@ -14,11 +14,11 @@ def without_effect(faults: Iterable[Mapping[str, Any]]) -> list[str]:
     A fault whose hosts were all down because of another fault is excused, provided that it showed
     an effect at another time.
     """
-    told = list(faults)
-    showed = {event.get("name") for event in told if event.get("shown")}
+    events = list(faults)
+    showed = {event.get("name") for event in events if event.get("shown")}
     open_ones: dict[str, float] = {}
     found: list[str] = []
-    for event in told:
+    for event in events:
         name, phase = str(event.get("name")), event.get("phase")
         if phase == "begin":
             open_ones[name] = float(event.get("t", 0.0))
@@ -32,11 +32,11 @@ def without_effect(faults: Iterable[Mapping[str, Any]]) -> list[str]:
 
 def reasons_against(plan: Plan, faults: Iterable[Mapping[str, Any]]) -> list[str]:
     """Return the reasons why the faults make the test invalid, if there are any."""
-    told = list(faults)
+    events = list(faults)
     if plan.does_nothing:
         return []
-    skipped = [event for event in told if event.get("phase") == "skipped"]
-    if not any(event.get("phase") == "begin" for event in told):
+    skipped = [event for event in events if event.get("phase") == "skipped"]
+    if not any(event.get("phase") == "begin" for event in events):
         why = f": {skipped[0].get('why')}" if skipped else ""
         return [f"no fault of {plan.name!r} was injected{why}"]
-    return without_effect(told)
+    return without_effect(events)

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any
 
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 WINDOW_S = 2.0
 
 

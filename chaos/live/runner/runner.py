@@ -25,7 +25,7 @@ from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.folder import RunFolder
 from quorate.chaos.live.runner.options import FAST, RunOptions, RunResult
 from quorate.chaos.live.runner.output_files import conclude
-from quorate.chaos.live.runner.progress import Progress, Say, quiet
+from quorate.chaos.live.runner.progress import Echo, Progress, quiet
 from quorate.chaos.live.runner.raft_invariants import Internals
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.workloads.catalogue import workload_of
@@ -42,9 +42,9 @@ ORDER_S = 30.0
 UNLOAD_S = 60.0
 SETTLE_S = 1.0
 FINAL_S = 60.0
-SAY_EVERY_S = 2.0
-LOOK_EVERY_S = 5.0
-LOOKED_AT_EVENTS_MAX = 20_000
+PROGRESS_EVERY_S = 2.0
+CHECK_EVERY_S = 5.0
+CHECKED_EVENTS_MAX = 20_000
 ERRORS_MAX = 200
 DOUBTS_MAX = 10
 SECRET = "the laboratory runs on loopback only"
@@ -62,7 +62,7 @@ class Run:
     """The hosts' Raft timeouts, unless the workload or the options override them."""
 
     def __init__(
-        self, options: RunOptions, say: Say = quiet, workload: Workload | None = None
+        self, options: RunOptions, echo: Echo = quiet, workload: Workload | None = None
     ) -> None:
         self.options = options
         self.workload = workload or workload_of(options.workload)
@@ -82,7 +82,7 @@ class Run:
         self.secret = SECRET
         self.worker: dict[str, Any] = {"workload": options.workload, "seed": options.seed}
         """The settings of every worker process; see `cluster/worker.py`."""
-        self._say = say
+        self._echo = echo
         self.folder = RunFolder.make(Path(options.folder), *self._label(), options.seed)
         self.progress = Progress(time.monotonic)
         self.cluster: LabCluster | None = None
@@ -147,7 +147,7 @@ class Run:
             self.progress.enter("start")
             async with cluster:
                 self.cluster = cluster
-                self._tell_state(cluster)
+                self._write_state(cluster)
                 try:
                     await self._prepare(cluster)
                     yield cluster
@@ -162,8 +162,8 @@ class Run:
         await self._must(cluster.order(cluster.hosts[0], "setup", SETUP_S), "setup")
 
     async def _act(self) -> None:
-        self._spawn(self._talk())
-        self._spawn(self._look())
+        self._spawn(self._report_progress())
+        self._spawn(self._check_periodically())
         await self.load()
         await self.calm()
         await self.inject_fault(self.options.seconds)
@@ -238,9 +238,9 @@ class Run:
     async def _load(self, host: str) -> None:
         """Start a host's clients if the load is running."""
         if self._loading and self.cluster is not None:
-            told = {"rate": self.options.rate, "clients": self.options.clients}
+            fields = {"rate": self.options.rate, "clients": self.options.clients}
             with suppress(LabError):
-                await self.cluster.order(host, "load", ORDER_S, **told)
+                await self.cluster.order(host, "load", ORDER_S, **fields)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -272,12 +272,12 @@ class Run:
         self.folder.fault(event)
         self.progress.on_fault(event)
         what = event.get("text") or " ".join([event["name"], *(event.get("hosts") or ())])
-        self._say(f"{event.get('phase'):>5} {what}")
+        self._echo(f"{event.get('phase'):>5} {what}")
 
     def _on_effect(self, effect: Effect) -> None:
         self.folder.effect({**effect._asdict(), "t": time.monotonic()})
 
-    def _tell_state(self, cluster: LabCluster) -> None:
+    def _write_state(self, cluster: LabCluster) -> None:
         self.folder.state(
             {
                 "pid": os.getpid(),
@@ -302,15 +302,15 @@ class Run:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _talk(self) -> None:
+    async def _report_progress(self) -> None:
         while True:
-            await asyncio.sleep(SAY_EVERY_S)
-            self._say(self.progress.line())
+            await asyncio.sleep(PROGRESS_EVERY_S)
+            self._echo(self.progress.line())
 
-    async def _look(self) -> None:
+    async def _check_periodically(self) -> None:
         """Check the partial history periodically, to show violations early."""
-        while sum(self.progress.outcomes.values()) < LOOKED_AT_EVENTS_MAX:
-            await asyncio.sleep(LOOK_EVERY_S)
+        while sum(self.progress.outcomes.values()) < CHECKED_EVENTS_MAX:
+            await asyncio.sleep(CHECK_EVERY_S)
             found = await asyncio.to_thread(self._check_so_far)
             self.progress.violations = max(self.progress.violations, found)
 
@@ -373,9 +373,9 @@ class Run:
         return result
 
 
-async def run(options: RunOptions, say: Say = quiet) -> RunResult:
+async def run(options: RunOptions, echo: Echo = quiet) -> RunResult:
     """Run one test. If cancelled, stop the cluster and write the results before raising."""
-    result = await Run(options, say).go()
+    result = await Run(options, echo).go()
     if result.interrupted:
         raise asyncio.CancelledError
     return result

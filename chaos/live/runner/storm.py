@@ -16,7 +16,7 @@ from typing import Any
 
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.runner.options import RunOptions
-from quorate.chaos.live.runner.progress import Say, quiet
+from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import Run
 from quorate.core.errors import UsageError
 
@@ -29,17 +29,17 @@ class StormOptions(RunOptions):
     """Options whose replay command is this module."""
 
     def command(self) -> str:
-        told = f"--hosts {self.hosts} --seconds {self.seconds:g} --seed {self.seed}"
-        return f"{COMMAND} {told}" + (f" --plant {self.plant}" if self.plant else "")
+        fields = f"--hosts {self.hosts} --seconds {self.seconds:g} --seed {self.seed}"
+        return f"{COMMAND} {fields}" + (f" --plant {self.plant}" if self.plant else "")
 
 
 class Storm(Run):
     """A test whose kills continue until all runs have ended, for at most `options.seconds`."""
 
-    def __init__(self, options: RunOptions, say: Say = quiet) -> None:
+    def __init__(self, options: RunOptions, echo: Echo = quiet) -> None:
         if options.hosts < HOSTS_MIN:
             raise UsageError(f"a storm needs at least {HOSTS_MIN} hosts, not {options.hosts}")
-        super().__init__(options, say)
+        super().__init__(options, echo)
         self.kills: list[float] = []
         """The time of each kill."""
         self.outlasted = False
@@ -70,13 +70,13 @@ class Storm(Run):
             await asyncio.gather(*down.values())
 
     async def _restart(self, cluster: LabCluster, host: str) -> None:
-        told: dict[str, Any] = {"k": "fault", "name": "kill", "hosts": [host], "pairs": []}
+        fields: dict[str, Any] = {"k": "fault", "name": "kill", "hosts": [host], "pairs": []}
         lived = host in cluster.up
         self.kills.append(time.monotonic())
-        self._on_fault({**told, "phase": "begin", "t": self.kills[-1]})
+        self._on_fault({**fields, "phase": "begin", "t": self.kills[-1]})
         await cluster.restart(host)
-        told |= {"shown": lived, "effect": f"host {host} {'was down' if lived else 'had ended'}"}
-        self._on_fault({**told, "phase": "end", "t": time.monotonic()})
+        fields |= {"shown": lived, "effect": f"host {host} {'was down' if lived else 'had ended'}"}
+        self._on_fault({**fields, "phase": "end", "t": time.monotonic()})
 
     def text(self) -> str:
         """Summarize the kills."""
@@ -98,11 +98,11 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--plant", help="name of a known bug to inject into the hosts")
     parser.add_argument("--folder", default="runs")
-    told = vars(parser.parse_args(arguments))
+    fields = vars(parser.parse_args(arguments))
     workload = "quorate.chaos.workloads.runs:StormWorkload"
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each restart compiles for seconds
     try:
-        options = StormOptions(workload, "kill", calm_s=2.0, **told)
+        options = StormOptions(workload, "kill", calm_s=2.0, **fields)
         storm = Storm(options, lambda text: print(text, file=sys.stderr))
     except UsageError as error:
         parser.error(str(error))

@@ -18,7 +18,7 @@ from typing import Any
 from quorate.chaos.live.nemesis.schedule import plan_of
 from quorate.chaos.live.runner.options import EXIT_CODES, RunOptions, Word
 from quorate.chaos.live.runner.output_files import versions
-from quorate.chaos.live.runner.progress import Say, quiet
+from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.core.errors import UsageError
 
@@ -50,10 +50,10 @@ class Outcome:
     def of(cls, body: Mapping[str, Any]) -> Outcome:
         """Read an outcome from the contents of `run.json`."""
         verdicts = body["verdicts"]
-        told = [f"{one['kind']}: {one['text']}" for v in verdicts for one in v["anomalies"]]
-        told += body["notes"]
-        told += [note for v in verdicts if v["verdict"] == "unknown" for note in v["notes"]]
-        reasons = tuple(" ".join(text.split())[:REASON_LENGTH] for text in told)
+        texts = [f"{one['kind']}: {one['text']}" for v in verdicts for one in v["anomalies"]]
+        texts += body["notes"]
+        texts += [note for v in verdicts if v["verdict"] == "unknown" for note in v["notes"]]
+        reasons = tuple(" ".join(text.split())[:REASON_LENGTH] for text in texts)
         return cls(body["verdict"], body["operations"], reasons, body["interrupted"])
 
     @property
@@ -82,7 +82,7 @@ class Cell:
         return f"{self.options.workload} x {self.options.nemesis}"
 
 
-RunOne = Callable[[RunOptions, Say], Awaitable[Outcome]]
+RunOne = Callable[[RunOptions, Echo], Awaitable[Outcome]]
 Place = tuple[str, str]
 """A cell's position, as (fault, workload)."""
 
@@ -181,7 +181,7 @@ class Suite:
         command: str,
         jobs: int = 1,
         resume: bool = False,
-        say: Say = quiet,
+        echo: Echo = quiet,
     ) -> None:
         if not 1 <= jobs <= JOBS_MAX:
             raise UsageError(f"jobs must be 1 to {JOBS_MAX}, not {jobs}")
@@ -190,7 +190,7 @@ class Suite:
         self._page = page
         self._command = command
         self._jobs = jobs
-        self._say = say
+        self._echo = echo
         self._begun = 0
         root = Path(wanted[0].folder) if wanted else Path()
         self._before = earlier_runs(root, wanted) if resume else {}
@@ -210,7 +210,7 @@ class Suite:
                 left.append(options)
         self._write()
         if len(left) < len(self._wanted):
-            self._say(f"--- {len(self._wanted) - len(left)} cells have held, {len(left)} are left")
+            self._echo(f"--- {len(self._wanted) - len(left)} cells have held, {len(left)} are left")
         queue = iter(left)
         async with asyncio.TaskGroup() as group:
             for _ in range(self._jobs):
@@ -224,15 +224,15 @@ class Suite:
                 return
             name = f"{options.workload} x {options.nemesis}"
             self._begun += 1
-            self._say(f"--- {self._begun}/{count} {name}")
+            self._echo(f"--- {self._begun}/{count} {name}")
 
-            def say(text: str, name: str = name) -> None:
-                self._say(f"{name}: {text}")
+            def echo(text: str, name: str = name) -> None:
+                self._echo(f"{name}: {text}")
 
-            outcome = await self._run_one(options, say)
+            outcome = await self._run_one(options, echo)
             earlier = tuple(self._before.get(place_of(options), ()))
             self.done[place_of(options)] = Cell(options, outcome, earlier)
-            say(f"{outcome.verdict}, {outcome.operations} operations")
+            echo(f"{outcome.verdict}, {outcome.operations} operations")
             self._write()
 
     def _write(self) -> None:

@@ -116,9 +116,9 @@ class ToxiproxyServer:
                     f"port taken?"
                 )
             with suppress(ToxiproxyHung):
-                told = re.search(r"(\d+)\.(\d+)[.\d]*", await self.api.version())  # or "git"
-                if told and (int(told[1]), int(told[2])) < OLDEST:
-                    raise too_old(self._binary, f"is version {told[0]}")
+                version = re.search(r"(\d+)\.(\d+)[.\d]*", await self.api.version())  # or "git"
+                if version and (int(version[1]), int(version[2])) < OLDEST:
+                    raise too_old(self._binary, f"is version {version[0]}")
                 return
             await asyncio.sleep(ASK_AGAIN_S)
 

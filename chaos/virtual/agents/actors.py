@@ -91,8 +91,8 @@ class Worker(Agent):
             await self.remind(f"r{message}", after=plan["remind_s"], data=message)
         if "timer_s" in plan:
             self.timer(self._on_timer, after=plan["timer_s"])
-        for target, message_id, told in plan.get("relay", ()):
-            self._send(target, message_id, told)
+        for target, message_id, relayed in plan.get("relay", ()):
+            self._send(target, message_id, relayed)
         if plan.get("raise"):
             raise PlannedError("as planned")
         turn.ended = self.site.queue.now
@@ -159,10 +159,10 @@ class Worker(Agent):
         self._act()
         await site.register.write(site.life, turn, token, site.loop.create_future)
 
-    def _send(self, target: str, message: int, told: dict[str, Any]) -> None:
+    def _send(self, target: str, message: int, relayed: dict[str, Any]) -> None:
         source = f"agent {self.name}.{self.epoch}"
         number = self.site.record.number(source, target)
-        self.agents.get(target).tell.work(source, number, message, told)
+        self.agents.get(target).tell.work(source, number, message, relayed)
 
 
 def worker_at(site: Site, *, eager: bool) -> type[Worker]:

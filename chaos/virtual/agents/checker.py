@@ -15,7 +15,7 @@ def evaluate(record: Record, witness: Witness) -> list[str]:
     found: list[str] = []
     for rule in (handled_once, nobody_is_over, one_place, effects_apart):
         found += rule(record)
-    for look in (
+    for checker in (
         in_order,
         in_its_time,
         strong_once,
@@ -25,7 +25,7 @@ def evaluate(record: Record, witness: Witness) -> list[str]:
         failed_moves,
         ends_have_reasons,
     ):
-        found += look(record, witness)
+        found += checker(record, witness)
     return found
 
 

@@ -64,17 +64,17 @@ class Watch:
 
     # --- polling ----------------------------------------------------------------------------------
 
-    def look(self, programs: Programs) -> None:
+    def check(self, programs: Programs) -> None:
         """Check the invariants. Called ten times per virtual second."""
         serving = programs.serving()
         for machine in serving:
             if not machine.awake:
                 self._stood[machine.id] = self._world.now
-            self._look_at_directory(machine, programs.names)
-        self._look_at_places(serving, programs.names)
-        self._look_at_calls(programs)
+            self._check_directory(machine, programs.names)
+        self._check_places(serving, programs.names)
+        self._check_calls(programs)
 
-    def _look_at_directory(self, machine: Machine, names: list[str]) -> None:
+    def _check_directory(self, machine: Machine, names: list[str]) -> None:
         """Check that lookups match the state that the host has applied."""
         assert machine.host is not None
         for name in names:
@@ -93,7 +93,7 @@ class Watch:
                     f"state machine records {known.host} and epoch {known.epoch}"
                 )
 
-    def _look_at_places(self, serving: list[Machine], names: list[str]) -> None:
+    def _check_places(self, serving: list[Machine], names: list[str]) -> None:
         """Check that no incarnation is active on two hosts."""
         for name in names:
             held: dict[int, str] = {}
@@ -110,7 +110,7 @@ class Watch:
                         f"is active on {other} and {machine.id}"
                     )
 
-    def _look_at_calls(self, programs: Programs) -> None:
+    def _check_calls(self, programs: Programs) -> None:
         """Check that every call ends by its deadline."""
         now = self._world.now
         for call in programs.open_calls:

@@ -65,7 +65,7 @@ class Programs:
             (self._race, 2),
             (self._stop, mix.lives_weight),
             (self._move, mix.moves_weight),
-            (self._look, 3),
+            (self._whereis, 3),
         ]
 
     # --- scheduling -------------------------------------------------------------------------------
@@ -140,9 +140,9 @@ class Programs:
         except Exception as error:
             outcome, reason = "unknown", f"{type(error).__name__}: {error}"
             self._find(f"call {call.id} ({call.kind}) on {call.host} raised {reason}")
-        told = {"ok": "ok", "not_applied": "no", "unknown": "unknown", "applied": "ok"}[outcome]
+        recorded = {"ok": "ok", "not_applied": "no", "unknown": "unknown", "applied": "ok"}[outcome]
         self._open.get((host.id, host.lives), {}).pop(call.id, None)
-        self._end(call, told, reason)
+        self._end(call, recorded, reason)
 
     def _end(self, call: AgentCall, outcome: Any, reason: str) -> None:
         call.outcome, call.reason, call.returned = outcome, reason, self._queue.now
@@ -221,19 +221,19 @@ class Programs:
         ]
         self.ask(host, self._rng.choice(self.names), {"relay": [list(row) for row in rows]})
 
-    def _look(self) -> None:
+    def _whereis(self) -> None:
         host = self._place()
         if host is None:
             return
         name = self._rng.choice(self.names)
 
-        async def look(host: Machine, call: AgentCall) -> Any:
+        async def whereis(host: Machine, call: AgentCall) -> Any:
             try:
                 return await agents_of(host).whereis(name, timeout=self.deadline_s)
             except AgentNotFound:
                 return None
 
-        self.do(host, "whereis", name, look, {})
+        self.do(host, "whereis", name, whereis, {})
 
     # --- lifecycle --------------------------------------------------------------------------------
 

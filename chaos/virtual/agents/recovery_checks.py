@@ -63,8 +63,8 @@ class Healing:
     def missing(self) -> str:
         """Return what the current step is waiting for, or "" when all steps are done."""
         while self._steps and not self._world.findings:
-            what, look = self._steps[0]
-            missing = look()
+            what, check = self._steps[0]
+            missing = check()
             if missing:
                 if self._world.now - self._began > STEP_S:
                     self._world.find(f"{what} after {STEP_S:g} s: {missing}")
@@ -102,8 +102,8 @@ class Healing:
                 if asked is None or asked.outcome != "pending":
                     plan = {"strong": True}
                     self._asked[name, machine.id] = self._programs.ask(machine, name, plan)
-                told = "not asked" if asked is None else asked.reason or "no answer yet"
-                missing = missing or f"{name}, asked on {machine.id}: {told}"
+                answer = "not asked" if asked is None else asked.reason or "no answer yet"
+                missing = missing or f"{name}, asked on {machine.id}: {answer}"
         return missing
 
     def _unfired(self) -> str:
@@ -195,11 +195,11 @@ class Healing:
                 return f"{name} was not asked"
             if asked.outcome == "pending":
                 return f"{name} has not answered"
-            life, told = asked.value
+            life, answer = asked.value
             known = self._witness.logs.get(life, [])
-            if told != known[: len(told)]:  # the list may have grown since
+            if answer != known[: len(answer)]:  # the list may have grown since
                 self._world.find(
-                    f"{name} reports strong writes {told[-5:]}, but the group has {known[-5:]}"
+                    f"{name} reports strong writes {answer[-5:]}, but the group has {known[-5:]}"
                 )
         return ""
 

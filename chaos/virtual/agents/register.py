@@ -29,7 +29,7 @@ class OutsideRegister:
         """Send an effect. The future resolves to whether it was accepted, if the process
         survives.
         """
-        told = make_future()
+        reply = make_future()
         delay = self._rng.uniform(*HOP_S)
         if self._rng.random() < LATE_PROBABILITY:
             delay += self._rng.random() * LATE_S
@@ -37,10 +37,10 @@ class OutsideRegister:
         def arrive() -> None:
             accepted = self._accept(turn, token)
             back = self._rng.uniform(*HOP_S)
-            self._queue.after(back, lambda: life.run(lambda: _give(told, accepted)))
+            self._queue.after(back, lambda: life.run(lambda: _give(reply, accepted)))
 
         self._queue.after(delay, arrive)
-        return told
+        return reply
 
     def _accept(self, turn: TurnRow, token: int) -> bool:
         if token < self._highest.get(turn.name, 0):

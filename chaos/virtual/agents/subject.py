@@ -111,7 +111,7 @@ class AgentsSubject(Subject):
         self.programs.start()
 
     def look(self) -> None:
-        self.watch.look(self.programs)
+        self.watch.check(self.programs)
 
     def calm(self) -> None:
         self.programs.stopped = True

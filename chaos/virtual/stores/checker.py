@@ -29,7 +29,7 @@ from quorate.core import codec
 TEXTS_MAX = 4
 
 
-def told(what: str, verdict: Verdict) -> list[str]:
+def findings_of(what: str, verdict: Verdict) -> list[str]:
     """Convert a verdict's anomalies to findings. An inconclusive verdict is not a finding."""
     return [f"{what}: {one.kind}: {one.text}" for one in verdict.anomalies[:TEXTS_MAX]]
 
@@ -55,7 +55,7 @@ def _sessions(record: Record) -> list[str]:
             return None  # a promotion that had nothing to write
         return operation_of(call, "write", call.value)
 
-    return told("sessions", session.check(record.history(wanted)))
+    return findings_of("sessions", session.check(record.history(wanted)))
 
 
 def _bounded(record: Record) -> list[str]:
@@ -70,7 +70,7 @@ def _bounded(record: Record) -> list[str]:
         return operation_of(call, "write", call.value) if call.writes else None
 
     history = record.history(wanted)
-    return told("bounded", staleness.check(history, bound_ms=float("inf")))
+    return findings_of("bounded", staleness.check(history, bound_ms=float("inf")))
 
 
 def _strong(record: Record) -> list[str]:
@@ -88,7 +88,7 @@ def _strong(record: Record) -> list[str]:
             return operation_of(call, "write", promoted[call.id])
         return None
 
-    return told("strong", linearizability.check(Register(), record.history(wanted)))
+    return findings_of("strong", linearizability.check(Register(), record.history(wanted)))
 
 
 def _ledgers(record: Record) -> list[str]:
@@ -159,7 +159,7 @@ def _one_key(watch: Watch, record: Record, store: str, key: str, shape: Shape) -
             feed += [_written(one) for one in made if _collected(watch, one)]
             reads.append(_read(watch, host, store, key, "conflicts", feed))
     history = History([*operations, *at_rest(reads, len(operations))], "s")
-    return told("at rest", convergence.check(history))
+    return findings_of("at rest", convergence.check(history))
 
 
 def _read(watch: Watch, host: Place, store: str, key: str, f: str, shown: Any) -> Operation:

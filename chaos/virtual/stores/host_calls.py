@@ -156,10 +156,12 @@ class HostCalls:
         return options
 
     async def _put(self, store: Store, call: Call, session: Session | None) -> None:
-        self._told(call, await store.put(call.key, call.value, **self._options(call, session)))
+        self._record_receipt(
+            call, await store.put(call.key, call.value, **self._options(call, session))
+        )
 
     async def _delete(self, store: Store, call: Call, session: Session | None) -> None:
-        self._told(call, await store.delete(call.key, **self._options(call, session)))
+        self._record_receipt(call, await store.delete(call.key, **self._options(call, session)))
 
     async def _update(self, store: Store, call: Call, session: Session | None) -> None:
         def add(numbers: list[int]) -> list[int]:
@@ -167,16 +169,16 @@ class HostCalls:
             return call.value
 
         options = self._options(call, session)
-        self._told(call, await store.update(call.key, add, default=[], **options))
+        self._record_receipt(call, await store.update(call.key, add, default=[], **options))
 
     async def _operate(self, store: Store, call: Call, session: Session | None) -> None:
         assert call.operation is not None
         options = self._options(call, session)
-        self._told(call, await store.operate(call.key, *call.operation, **options))
+        self._record_receipt(call, await store.operate(call.key, *call.operation, **options))
 
     async def _promote(self, store: Store, call: Call, session: Session | None) -> None:
         timeout = self._left_s(call)
-        self._told(call, await store.promote(call.key, timeout=timeout, session=session))
+        self._record_receipt(call, await store.promote(call.key, timeout=timeout, session=session))
 
     async def _get(self, store: SeeingStore, call: Call, session: Session | None) -> None:
         level: Any = {"bounded": bounded(ms=max(1, call.bound_ms)), "strong": "linearizable"}.get(
@@ -197,7 +199,7 @@ class HostCalls:
             context[actor] = max(seq, context.get(actor, 0))
         call.seen = Seen(value, siblings, view.version, view.type, view.saw, host, context)
 
-    def _told(self, call: Call, receipt: Receipt) -> None:
+    def _record_receipt(self, call: Call, receipt: Receipt) -> None:
         """Copy the fields of a receipt to the call's record."""
         version = receipt.version
         call.stamp, call.holders = version.stamp, receipt.replicas

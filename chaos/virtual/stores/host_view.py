@@ -81,7 +81,7 @@ class Place:
 
     # --- the disk ---------------------------------------------------------------------------------
 
-    def look(self, log: Engine) -> None:
+    def scan_log(self, log: Engine) -> None:
         """Record the log's contents at the start of a process."""
         for _, body in log.scan("log"):
             self._note(body)

@@ -64,7 +64,7 @@ class Watch:
         """The newest ring that any host has seen."""
         self.strong: dict[str, dict[int, StrongWritten]] = {}
         """Store and key -> its strong writes by version."""
-        self._told: dict[str, list[Conflict]] = {}
+        self._reported: dict[str, list[Conflict]] = {}
         self.lost_conflicts: list[Conflict] = []
         """The entries of conflict feeds that were lost with their disks."""
         self._by_actor: dict[int, list[Made]] = {}
@@ -168,7 +168,7 @@ class Watch:
         if not host.lives:
             return
         if host.running:
-            self.look(host)
+            self.check(host)
         for actor in host.data.applied:
             self._had(host.id, actor)
         known = self.known[host.id]
@@ -188,7 +188,7 @@ class Watch:
             host.on_wiped()
         else:
             host.on_put_back()
-        self.lost_conflicts += self._told.pop(host.id, [])
+        self.lost_conflicts += self._reported.pop(host.id, [])
         self._lost_a_disk |= host.id not in self.left
         self.left.discard(host.id)
         if not self._lost_a_disk:
@@ -204,7 +204,7 @@ class Watch:
 
     def on_conflict(self, host_id: str, conflict: Conflict) -> None:
         """Record an entry of a host's conflict feed."""
-        self._told.setdefault(host_id, []).append(conflict)
+        self._reported.setdefault(host_id, []).append(conflict)
 
     def _holds(self, host: Place, made: Made) -> bool:
         """Return whether the host's disk has this acknowledged update, even if the host is
@@ -289,8 +289,8 @@ class Watch:
         elif kind == "ae":
             self._check_shown(host, peer, message.get("states") or [])
         elif kind in ("ack", "know", "hello"):
-            said: Any = message["v"]
-            for actor, seq in said.items():
+            claimed: Any = message["v"]
+            for actor, seq in claimed.items():
                 if seq > upto.get(actor, 0):
                     self.find(
                         f"{host.id} tells {peer} that it has {actor}:{seq} ({kind}); its disk ends "
@@ -316,7 +316,7 @@ class Watch:
 
     # --- polling ----------------------------------------------------------------------------------
 
-    def look(self, host: Place) -> None:
+    def check(self, host: Place) -> None:
         """Check one running host. Called periodically, and before a kill."""
         replica, known = host.data, self.known[host.id]
         applied = replica.applied

@@ -22,7 +22,7 @@ from quorate.core.machine.results import is_failed
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.hosts.host import Host
 from quorate.hosts.membership.members import Members
-from quorate.hosts.stores import components as store_parts
+from quorate.hosts.stores import components
 from quorate.hosts.stores.stores import Stores
 
 
@@ -30,12 +30,12 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
     """Return the patches that make hosts report to `watch`."""
 
     class Replica(WitnessedReplica):
-        told = watch
+        observer = watch
 
     send, put, conflict = Stores.send, TimestampedRecords.put, StoreContext.on_conflict
     leave, remove, put_many = Host.leave, Members.remove, TimestampedRecords.put_many
 
-    def told_send(stores: Any, peer: str, message: dict[str, Any], bulk: bool) -> bool:
+    def observed_send(stores: Any, peer: str, message: dict[str, Any], bulk: bool) -> bool:
         if len(codec.dumps(message)) > MESSAGE_BYTES_MAX:
             return False
         watch.on_sent(watch.places[stores._host.host_id], peer, message)
@@ -47,34 +47,34 @@ def witnesses(watch: Watch) -> tuple[Change, ...]:
             watch.on_strong(namespace, key, result[1], result[2], data)
         return result
 
-    def told_put(stamped: Any, command: list[Any]) -> Any:
+    def observed_put(stamped: Any, command: list[Any]) -> Any:
         return tell_strong(command, put(stamped, command))
 
-    def told_put_many(stamped: Any, commands: list[list[Any]]) -> Any:
+    def observed_put_many(stamped: Any, commands: list[list[Any]]) -> Any:
         results = put_many(stamped, commands)
         return None if results is None else [*map(tell_strong, commands, results)]
 
-    def told_conflict(plane: StoreContext, met: Conflict) -> None:
+    def observed_conflict(plane: StoreContext, met: Conflict) -> None:
         watch.on_conflict(plane.host_id, met)
         conflict(plane, met)
 
-    async def told_leave(host: Host, **options: Any) -> None:
+    async def observed_leave(host: Host, **options: Any) -> None:
         await leave(host, **options)
         watch.left.add(host.id)
 
-    async def told_remove(members: Members, host_id: str, **options: Any) -> None:
+    async def observed_remove(members: Members, host_id: str, **options: Any) -> None:
         if options.get("force"):
             watch.forced.add(host_id)
         await remove(members, host_id, **options)
 
     return (
-        (Members, "remove", told_remove),
-        (Host, "leave", told_leave),
-        (store_parts, "StoreReplica", Replica),
-        (Stores, "send", told_send),
-        (TimestampedRecords, "put", told_put),
-        (TimestampedRecords, "put_many", told_put_many),
-        (StoreContext, "on_conflict", told_conflict),
+        (Members, "remove", observed_remove),
+        (Host, "leave", observed_leave),
+        (components, "StoreReplica", Replica),
+        (Stores, "send", observed_send),
+        (TimestampedRecords, "put", observed_put),
+        (TimestampedRecords, "put_many", observed_put_many),
+        (StoreContext, "on_conflict", observed_conflict),
     )
 
 
@@ -91,22 +91,22 @@ class WatchedLog(MemoryEngine):
 class WitnessedReplica(StoreReplica):
     """A replica that reports its updates and rings."""
 
-    told: Watch
+    observer: Watch
 
     def __init__(self, **options: Any) -> None:
-        place, log = self.told.places[options["host_id"]], options["log"]
-        place.look(log)
+        place, log = self.observer.places[options["host_id"]], options["log"]
+        place.scan_log(log)
         log.__class__, log.on_commit = WatchedLog, place.on_commit
         super().__init__(**options)
         place.opened(self, log)
-        self.told.on_started(place)
+        self.observer.on_started(place)
 
     def on_ring(self, ring: Ring) -> None:
-        self.told.on_ring(ring)
+        self.observer.on_ring(ring)
         super().on_ring(ring)
 
     def put(self, store: str, key: str, value: bytes | None, **options: Any) -> Update:
-        seen = self.told.seen(self, store, key)
+        seen = self.observer.seen(self, store, key)
         update = super().put(store, key, value, **options)
         plain = None if value is None else codec.decode_value(value)
         self._made(update, plain, seen, is_delete=value is None)
@@ -115,16 +115,16 @@ class WitnessedReplica(StoreReplica):
     def operate(
         self, store: str, key: str, kind: str, op: str, args: list[Any], **options: Any
     ) -> Update:
-        seen, told = self.told.seen(self, store, key), args
+        seen, recorded = self.observer.seen(self, store, key), args
         state = self.read(store, key)
         if kind == "sequence" and op == "delete" and isinstance(state, CrdtState):
-            told = state.crdt.value()[args[0] : args[0] + 1]
+            recorded = state.crdt.value()[args[0] : args[0] + 1]
         update = super().operate(store, key, kind, op, args, **options)
-        self._made(update, [kind, op, told], seen, is_delete=op == "reset")
+        self._made(update, [kind, op, recorded], seen, is_delete=op == "reset")
         return update
 
     def _made(self, update: Update, value: Any, seen: Vector, *, is_delete: bool) -> None:
-        self.told.on_made(
+        self.observer.on_made(
             Made(
                 self.host_id,
                 update.store,
@@ -134,6 +134,6 @@ class WitnessedReplica(StoreReplica):
                 value,
                 is_delete,
                 seen,
-                self.told.now(),
+                self.observer.now(),
             )
         )

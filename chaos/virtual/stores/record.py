@@ -114,14 +114,14 @@ class Record:
             rest = [write for write in writes if str(write.value) not in put]
             calls = [call for call in self.calls.all if call.kind == "promote"]
             calls = [call for call in calls if call.name == name]
-            told: dict[int, Call] = {}
+            by_stamp: dict[int, Call] = {}
             for call in sorted(calls, key=lambda call: call.returned):
                 if call.outcome == "ok":
-                    told.setdefault(call.stamp, call)
+                    by_stamp.setdefault(call.stamp, call)
             open_ = [call for call in calls if call.outcome == "unknown"]
             for write in rest:
-                if write.stamp in told:
-                    found[told.pop(write.stamp).id] = write.value
+                if write.stamp in by_stamp:
+                    found[by_stamp.pop(write.stamp).id] = write.value
                 elif open_:
                     found[open_.pop(0).id] = write.value
         return found

@@ -20,8 +20,7 @@ from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.ring.context import MoverConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig
 from quorate.consistency.store.levels import OnPartition
-from quorate.hosts.stores import components as store_parts
-from quorate.hosts.stores import stores
+from quorate.hosts.stores import components, stores
 
 Resolver = Literal["lww", "siblings", "merge"]
 CACHED_KEYS = 6
@@ -137,9 +136,9 @@ def small(options: Options, load: Load) -> tuple[Change, ...]:
         drop_pause_s=0.001,
     )
     return (
-        (store_parts, "ReplicaConfig", replica),
-        (store_parts, "Exchange", partial(Exchange, config=exchange)),
-        (store_parts, "MoverConfig", mover),
-        (store_parts, "CoordinatorConfig", partial(CoordinatorConfig, present_s=2.0, pause_s=1.5)),
+        (components, "ReplicaConfig", replica),
+        (components, "Exchange", partial(Exchange, config=exchange)),
+        (components, "MoverConfig", mover),
+        (components, "CoordinatorConfig", partial(CoordinatorConfig, present_s=2.0, pause_s=1.5)),
         (stores, "BEAT_S", 0.4),
     )

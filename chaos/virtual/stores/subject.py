@@ -87,7 +87,7 @@ class StoresSubject(Subject):
     def look(self) -> None:
         for place in self.watch.opened():
             if place.running:
-                self.watch.look(place)
+                self.watch.check(place)
         now = self.world.now
         for call in self.calls.all[-200:]:
             if call.outcome == "pending" and now > call.deadline + ENDING_S:

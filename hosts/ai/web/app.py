@@ -211,8 +211,8 @@ class ChatApp:
         if posted.message_id.startswith(KEPT):
             raise Refused("this question has been answered: send a new message")
         runs, content = _runs_of(chat), posted.content
-        said = [one if isinstance(one, str) else one.base64 for one in content]
-        name = f"web-{digest(chat.name, posted.message_id, said)}"
+        texts = [one if isinstance(one, str) else one.base64 for one in content]
+        name = f"web-{digest(chat.name, posted.message_id, texts)}"
         attempt = 0
         if posted.regenerate and (earlier := await runs.list(f"{name}-*")):
             attempt, run = max((int(run.id.rpartition("-")[2]), run) for run in earlier)

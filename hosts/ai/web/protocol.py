@@ -78,8 +78,8 @@ def content_of(messages: Sequence[ModelMessage]) -> Content:
     """
     content: Content = []
     parts = (part for message in messages for part in message.parts)
-    for said in (part.content for part in parts if isinstance(part, UserPromptPart)):
-        for item in [said] if isinstance(said, str) else said:
+    for prompt in (part.content for part in parts if isinstance(part, UserPromptPart)):
+        for item in [prompt] if isinstance(prompt, str) else prompt:
             if isinstance(item, BinaryContent):
                 content.append(BinaryContent(item.data, media_type=item.media_type))
             elif not isinstance(item, str | TextContent):
