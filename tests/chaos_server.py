@@ -23,4 +23,4 @@ def toxiproxy_binary() -> Path:
         return found
     if os.environ.get("QUORATE_NO_BUILD"):
         pytest.fail(f"there is no {BINARY} and QUORATE_NO_BUILD is set")
-    return asyncio.run(install_server(say=print))
+    return asyncio.run(install_server(echo=print))

@@ -124,11 +124,9 @@ class Shortener(AbstractCapability[Any]):
             instructions=SUMMARISE.format(min(wanted, chars_max or wanted)),
             model_settings=model_settings,
         )
-        summary_run = await durability.durable(writer, budget=settings.budget).run(
-            text, usage=usage
-        )
+        result = await durability.durable(writer, budget=settings.budget).run(text, usage=usage)
         self.usage.incr(usage)
-        return summary_run.output[:chars_max]
+        return result.output[:chars_max]
 
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception

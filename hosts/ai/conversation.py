@@ -59,7 +59,7 @@ class Entry(NamedTuple):
     size_bytes: int = 0
     source: int = 0
     """The number of its event in the log, or 0 if it needs none."""
-    said: int = WHOLE
+    kept_count: int = WHOLE
     """How many user and assistant messages of that event a cut has left."""
 
 
@@ -225,12 +225,12 @@ class Conversation:
         """Describe this conversation, without its first `forget` entries, by event numbers.
 
         Each item of "kept" is [first, last, detail]. The detail is `covers` for a note, and
-        `Entry.said` for an exchange.
+        `Entry.kept_count` for an exchange.
         """
         kept: list[list[int]] = []
         for entry in self.entries[forget:]:
             is_note = "note" in entry.event
-            detail = max(0, entry.event["covers"] - forget) if is_note else entry.said
+            detail = max(0, entry.event["covers"] - forget) if is_note else entry.kept_count
             if kept and detail == WHOLE and kept[-1][1:] == [entry.source - 1, WHOLE]:
                 kept[-1][1] = entry.source
             else:
@@ -295,8 +295,8 @@ class Conversation:
             if left < len(entry.lines):
                 del self.entries[place:]
                 self._unfinished = {at: one for at, one in self._unfinished.items() if at < place}
-                if said := sum(role != "tool" for role, _ in entry.lines[:left]):
-                    self.entries.append(_partial(entry, said))
+                if kept_count := sum(role != "tool" for role, _ in entry.lines[:left]):
+                    self.entries.append(_partial(entry, kept_count))
                 return
             left -= len(entry.lines)
 
@@ -376,7 +376,7 @@ def _no_result(call: ToolCallPart, timestamp: datetime) -> ToolReturnPart:
     )
 
 
-def _partial(entry: Entry, said: int) -> Entry:
+def _partial(entry: Entry, kept_count: int) -> Entry:
     """Return the first user and assistant messages of an entry, with their files."""
     prompts = (
         ModelRequest([part])
@@ -384,9 +384,9 @@ def _partial(entry: Entry, said: int) -> Entry:
         for part in message.parts
         if isinstance(part, UserPromptPart)
     )
-    lines = [line for line in entry.lines if line[0] != "tool"][:said]
+    lines = [line for line in entry.lines if line[0] != "tool"][:kept_count]
     kept = [next(prompts) if role == "user" else _plain(role, text) for role, text in lines]
-    return entry_of(exchange(kept), 0)._replace(source=entry.source, said=said)
+    return entry_of(exchange(kept), 0)._replace(source=entry.source, kept_count=kept_count)
 
 
 def _plain(role: Role, text: str) -> ModelMessage:

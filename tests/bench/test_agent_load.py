@@ -16,7 +16,7 @@ from quorate.bench.cases.agents_calls import CASES, names_of
 from quorate.bench.load.watch import Watch
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
-from quorate.bench.systems.peer_python import Peer, interpreter, look
+from quorate.bench.systems.peer_python import Peer, interpreter, locate
 from quorate.bench.workers.agent_commands import AgentCommands, Call
 
 pytestmark = pytest.mark.processes
@@ -189,4 +189,4 @@ def test_a_peer_whose_python_is_not_here_says_what_to_install(
 def test_a_peer_gets_our_own_python_if_it_runs_in_it():
     own = "{}.{}".format(*sys.version_info)
     for versions in ((own, "3.12", "3.13"), ("3.13", "3.12", own)):
-        assert str(look(Peer("any", ("any",), versions))[0]) == sys.executable
+        assert str(locate(Peer("any", ("any",), versions))[0]) == sys.executable

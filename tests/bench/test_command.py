@@ -16,7 +16,8 @@ import pytest
 import quorate
 from quorate.bench import estimate, results_file
 from quorate.bench.__main__ import main
-from quorate.bench.cases import QUESTIONS, Context
+from quorate.bench.cases import QUESTIONS
+from quorate.bench.cases.base import Context
 from quorate.bench.plan import FULL, QUICK
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
 from tests.bench.support import result

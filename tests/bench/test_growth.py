@@ -18,6 +18,7 @@ from quorate.bench.systems.growth_group import GrowthGroup
 from quorate.bench.systems.http_group import HttpGroup
 from quorate.bench.systems.raft_group import RaftGroup
 from quorate.bench.workers.growth import item
+from quorate.bench.workers.usage import MB
 from tests.bench.support import lines_of
 
 pytestmark = pytest.mark.processes
@@ -99,8 +100,8 @@ def test_a_step_that_does_not_fit_the_memory_is_named(
 
         async def wait_caught_up(self, host: str, timeout_s: float) -> None: ...
 
-        def memory_bytes(self) -> dict[str, dict[str, float]]:
-            return {"a": {"rss": self.used, "anonymous": self.used}}
+        def memory_mb(self) -> dict[str, dict[str, float]]:
+            return {"a": {"rss": self.used / MB, "anonymous": self.used / MB}}
 
         async def fill(self, thing: str, first: int, count: int, **fields: Any) -> float:
             self.used += count * 1000

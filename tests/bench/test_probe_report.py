@@ -68,7 +68,9 @@ def test_without_a_toxiproxy_the_run_goes_on_and_says_how_to_get_it(
     said: list[str] = []
     plan = QUICK.changed(seconds=0.01, repetitions=None)
     result = asyncio.run(
-        run(plan=plan, questions=["delays"], systems=[], data=tmp_path, command="", say=said.append)
+        run(
+            plan=plan, questions=["delays"], systems=[], data=tmp_path, command="", echo=said.append
+        )
     )
     assert result["failed"] == {}
     assert "install-toxiproxy" in said[0]

@@ -183,9 +183,9 @@ class Soak:
         figure, (disk, memory) = style.figure(2, 1, 5.5, sharex=True)
         for axes, column, title in ((disk, 1, "Data folder"), (memory, 2, "Resident heap memory")):
             for number, (host_id, samples) in enumerate(self.samples.items()):
-                look = style.look(number)
+                pen = style.pen(number)
                 points = [row[0] / 60 for row in samples], [row[column] / MIB for row in samples]
-                axes.plot(*points, color=look.colour, ls=look.dashes, label=f"host {host_id}")
+                axes.plot(*points, color=pen.colour, ls=pen.dashes, label=f"host {host_id}")
             if self.killed:
                 label = f"kill -9 of {self.killed[0]}"
                 axes.axvline(self.killed[1] / 60, color=style.INK, lw=0.8, label=label)

@@ -45,11 +45,18 @@ def told(folder: Path, scenario: Callable[[LabCluster], Awaitable[None]], **more
     asyncio.run(run())
 
 
+async def bytes_carried(cluster: LabCluster) -> Mapping[Pair, int]:
+    carried = dict.fromkeys(cluster.links.pairs, 0)
+    for host, counters in (await cluster.counters()).items():
+        carried |= {(peer, host): count for peer, count in counters["heard"].items()}
+    return carried
+
+
 async def carried_while(cluster: LabCluster, seconds: float) -> Mapping[Pair, int]:
     """Bytes that arrived on each link meanwhile."""
-    before = await cluster.links.carried()
+    before = await bytes_carried(cluster)
     await asyncio.sleep(seconds)
-    after = await cluster.links.carried()
+    after = await bytes_carried(cluster)
     return {pair: after[pair] - before[pair] for pair in before}
 
 
@@ -90,7 +97,7 @@ def test_a_learner_a_new_life_and_a_link_of_one_that_stands_still(
 ) -> None:
     async def scenario(cluster: LabCluster) -> None:
         leader = await cluster.leader()
-        members = (await cluster.look())[leader]["members"]
+        members = (await cluster.counters())[leader]["members"]
         assert members == [["a", "voter"], ["b", "voter"], ["c", "voter"], ["d", "learner"]]
         cluster.pause("d")
         pairs = [pair for pair in cluster.links.pairs if "d" in pair]
@@ -120,10 +127,10 @@ def test_faults_from_inside_show_and_heal(
         await Nemesis(cluster, plan, Random(2), events.append, pace=SHORT).run(6.0)
         assert reasons_against(plan, events) == []
         await cluster.ready(300)
-        look = await cluster.look()
-        assert set(look) == set(cluster.hosts)
-        assert all(seen["ahead_s"] == 0.0 for seen in look.values())
+        counters = await cluster.counters()
+        assert set(counters) == set(cluster.hosts)
+        assert all(seen["ahead_s"] == 0.0 for seen in counters.values())
         leader = await cluster.leader()
-        assert look[leader]["members"] == [[host, "voter"] for host in cluster.hosts]
+        assert counters[leader]["members"] == [[host, "voter"] for host in cluster.hosts]
 
     told(tmp_path, scenario)

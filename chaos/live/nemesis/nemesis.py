@@ -101,10 +101,10 @@ class Nemesis:
                 try:
                     one.affected.update(await one.fault.begin(self._scene))
                 except LabError as error:
-                    self._tell(one.fault, "skipped", one.at, one.affected, why=str(error))
+                    self._report(one.fault, "skipped", one.at, one.affected, why=str(error))
                     continue
                 one.whole = True
-                self._tell(one.fault, "begin", one.at, one.affected)
+                self._report(one.fault, "begin", one.at, one.affected)
                 self.current = (*self.current, name)
                 hosts = one.affected["hosts"]
                 if len(hosts) < len(self._cluster.hosts):
@@ -129,9 +129,9 @@ class Nemesis:
             more = {"shown": shown.ok, "effect": shown.text, "held_s": held_s}
             if shown.nobody_there:
                 more["nobody_there"] = True
-            self._tell(one.fault, "end", now, one.affected, **more)
+            self._report(one.fault, "end", now, one.affected, **more)
         if why:
-            self._tell(one.fault, "skipped", now, one.affected, why=why)
+            self._report(one.fault, "skipped", now, one.affected, why=why)
 
     async def _shown(self, fault: Fault) -> Shown:
         try:
@@ -147,7 +147,7 @@ class Nemesis:
             return f"it could not be ended: {error}"
         return ""
 
-    def _tell(
+    def _report(
         self, fault: Fault, phase: str, at: float, affected: Mapping[str, Any], **more: Any
     ) -> None:
         event = {"k": "fault", "name": fault.name, "phase": phase, "t": at, **affected, **more}

@@ -169,6 +169,6 @@ def test_ctrl_c_keeps_the_partial_results(tmp_path: Path) -> None:
     def interrupt(_: str) -> None:
         raise KeyboardInterrupt
 
-    result = run(experiment(tmp_path, 1, 60, Action("pause", 1, 1, ("east",))), say=interrupt)
+    result = run(experiment(tmp_path, 1, 60, Action("pause", 1, 1, ("east",))), echo=interrupt)
     assert (result.interrupted, result.verdict, result.exit_code) == (True, "unknown", 130)
     assert result.operations > 0

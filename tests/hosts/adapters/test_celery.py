@@ -10,8 +10,8 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.adapters.celery.consumers import JobConsumer, decide
 from quorate.hosts.adapters.celery.link import parse
+from quorate.hosts.queues.broker_api import fresh_for_s, was_delivered_before
 from quorate.hosts.queues.capacity import Capacity
-from quorate.hosts.queues.holding import fresh_for_s, was_delivered_before
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -55,7 +55,7 @@ def test_a_long_task_is_not_delivered_twice(hosts):
 
 
 def test_a_shutdown_that_gives_up_running_tasks_is_noticed(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.queues.holding.UNTIL_REPORTED_S", 5)
+    monkeypatch.setattr("quorate.hosts.queues.broker_api.UNTIL_REPORTED_S", 5)
     assert run_scenario(hold_through_a_shutdown(1))[0] == ["running", "prefetched"]
 
 

@@ -62,7 +62,7 @@ def test_a_slow_disk_is_slow(tmp_path: Path) -> None:
         began = time.monotonic()
         await host.kv.put("k", 2)
         assert time.monotonic() - began >= 0.14
-        assert (await host_faults.inject_fault(host, {"which": "look"}))["commits_hurt"] >= 1
+        assert (await host_faults.inject_fault(host, {"which": "counters"}))["commits_hurt"] >= 1
         await host_faults.inject_fault(host, {"which": "heal"})
 
     told(tmp_path, scenario)
@@ -73,7 +73,7 @@ def test_the_wall_clock_jumps_and_the_other_one_does_not(tmp_path: Path) -> None
         before, clock = time.monotonic(), host.runtime.clock
         await host_faults.inject_fault(host, {"which": "clock-jump", "by_s": -3600.0})
         assert clock.wall() < time.time() - 3500 and clock.monotonic() - before < 100
-        assert (await host_faults.inject_fault(host, {"which": "look"}))["ahead_s"] == -3600.0
+        assert (await host_faults.inject_fault(host, {"which": "counters"}))["ahead_s"] == -3600.0
         await host_faults.inject_fault(host, {"which": "heal"})
         assert abs(clock.wall() - time.time()) < 5
 
@@ -90,9 +90,9 @@ def test_a_compaction_shortens_the_log(tmp_path: Path) -> None:
         async with asyncio.timeout(300):
             while host.driver.journal.base_index <= base:
                 await host.kv.put("k", -1)
-        look = await host_faults.inject_fault(host, {"which": "look"})
-        assert look["base"] > base and look["role"] == "leader"
-        assert look["members"] == [["a", "voter"]] and look["heard"] == {}
+        counters = await host_faults.inject_fault(host, {"which": "counters"})
+        assert counters["base"] > base and counters["role"] == "leader"
+        assert counters["members"] == [["a", "voter"]] and counters["heard"] == {}
 
     told(tmp_path, scenario)
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
-from quorate.chaos.live.cluster.links import KINDS, OPEN, Condition, ProxyLinks, proxy_name
+from quorate.chaos.live.cluster.links import OPEN, Condition, Kind, ProxyLinks, proxy_name
 from quorate.chaos.live.toxiproxy.api import Proxy
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.processes
 
 PAIR = ("a", "b")
 SOON_S = 60.0
+KINDS = get_args(Kind)
 Scenario = Callable[[ProxyLinks, ToxiproxyServer], Awaitable[None]]
 
 

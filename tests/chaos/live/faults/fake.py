@@ -164,7 +164,7 @@ class FakeCluster:
             raise LabError("nobody leads")
         return self.leading
 
-    async def look(self) -> dict[str, dict[str, Any]]:
+    async def counters(self) -> dict[str, dict[str, Any]]:
         return {
             host: {
                 **self.links.counted(host),

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.live.runner.options import RunOptions, RunResult, Word
 from quorate.chaos.live.runner.output_files import body_of
-from quorate.chaos.live.runner.progress import Progress, Say
+from quorate.chaos.live.runner.progress import Echo, Progress
 from quorate.chaos.live.runner.suite import Outcome, Suite, cells, seed_of
 from quorate.consistency.check.verdict import Anomaly, Verdict
 from quorate.core.errors import UsageError
@@ -19,7 +19,7 @@ from quorate.core.errors import UsageError
 WORKLOADS, NEMESES = ["register", "names"], ["halves", "pause"]
 
 
-async def pretend(options: RunOptions, _: Say) -> Outcome:
+async def pretend(options: RunOptions, _: Echo) -> Outcome:
     await asyncio.sleep(0)
     if options.workload == "names" and options.nemesis == "pause":
         return Outcome("broken", 900, ("stale-binding: epoch 3 after 4",))
@@ -94,7 +94,7 @@ def test_what_has_held_is_not_run_again_and_what_had_not_is_told(tmp_path: Path)
     (tmp_path / "20260101-5" / "run.json").write_text("{")
     page = tmp_path / "RESULTS.md"
     said: list[str] = []
-    suite = Suite(wanted, better, page=page, command="c", resume=True, say=said.append)
+    suite = Suite(wanted, better, page=page, command="c", resume=True, echo=said.append)
     asyncio.run(suite.go())
     assert said[0] == "--- 1 cells have held, 3 are left"
     text = page.read_text()

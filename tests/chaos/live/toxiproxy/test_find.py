@@ -94,7 +94,7 @@ def test_the_built_program_gets_its_name_only_when_it_is_whole(
         'if [ "$1" = version ]; then echo go version go1.26.0; else echo "$@" > $GOBIN/server; fi',
     )
     steps: list[str] = []
-    built = asyncio.run(install.install_server(say=steps.append))
+    built = asyncio.run(install.install_server(echo=steps.append))
     assert built == tmp_path / "cache" / "toxiproxy-server"
     assert "Version=2.12.0" in built.read_text() and "server@v2.12.0" in built.read_text()
     assert str(go) in steps[0]

@@ -50,7 +50,6 @@ def test_proxies_live_and_die(toxiproxy_binary: Path) -> None:
         assert set(await api.proxies()) == {"a~b", "c~d"}
         await api.delete_proxy("a~b")
         assert set(await api.proxies()) == {"c~d"}
-        assert "toxiproxy_proxy" in await api.metrics() or await api.metrics()
 
     told(toxiproxy_binary, scenario)
 
@@ -63,11 +62,12 @@ def test_toxics_are_added_and_removed(toxiproxy_binary: Path) -> None:
         made = await api.add_toxic("p", slow)
         assert (made.name, made.attributes) == ("latency_upstream", slow.attributes)
         await api.add_toxic("p", Toxic("bandwidth", {"rate": 100}, "downstream", name="mine"))
-        assert {toxic.name for toxic in await api.toxics("p")} == {"latency_upstream", "mine"}
-        assert [t.stream for t in await api.toxics("p") if t.name == "mine"] == ["downstream"]
+        toxics = (await api.proxy("p")).toxics
+        assert {toxic.name for toxic in toxics} == {"latency_upstream", "mine"}
+        assert [t.stream for t in toxics if t.name == "mine"] == ["downstream"]
         await api.remove_toxic("p", "mine")
         assert len((await api.proxy("p")).toxics) == 1
-        await api.reset()
+        await api.remove_toxic("p", made.name)
         assert (await api.proxy("p")).toxics == ()
 
     told(toxiproxy_binary, scenario)
@@ -143,11 +143,10 @@ def test_a_hung_server_is_replaced_with_the_same_proxies(toxiproxy_binary: Path)
         halt(first)
         server.api.deadline_s = 0.2
         await server.api.close()
-        assert not await server.healthy()
         with pytest.raises(ToxiproxyHung):
             await server.api.version()
         await asyncio.gather(server.revive(), server.revive())
-        assert server.revivals == 1 and server.pid != first and await server.healthy()
+        assert server.revivals == 1 and server.pid != first and await server.api.version()
         again = await server.api.proxies()
         assert again["p"].listen == made.listen and again["p"].toxics[0].attributes == {
             "latency": 5,
