@@ -11,7 +11,6 @@ from quorate.chaos.mutants.mutant import (
     Live,
     Mutant,
 )
-from quorate.core.errors import Cancelled, Moved, NotCommitted, OutcomeUnknown
 from quorate.core.group import lease_keeper
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands, lease_clock, machine
@@ -20,18 +19,16 @@ from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
 from quorate.hosts.agents import components
-from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import HostRow
-from quorate.hosts.agents.messaging import calls, streams
+from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
 from quorate.hosts.agents.messaging.routes import Hold
 from quorate.hosts.agents.messaging.routing import Finder
-from quorate.hosts.agents.messaging.streams import Streams, StreamWriter
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.due_queue import Delivery
@@ -219,15 +216,6 @@ class Overtaken(Outbox):
 # --- moves ----------------------------------------------------------------------------------------
 
 
-class ResumesInDoubt(MigrationSource):
-    """An unknown outcome of the rebinding is treated as a failure."""
-
-    async def _find_out(
-        self, record: AgentRecord, row: HostRow, error: OutcomeUnknown
-    ) -> AgentRecord:
-        raise NotCommitted(f"agent {record.name!r} was not moved") from error
-
-
 class HandsOnTwice(Inbox):
     """Pending messages are forwarded to the new host twice."""
 
@@ -264,51 +252,6 @@ class StaysUnasked(MigrationSource):
             activation.take_back()
             activation.resume()
         return await super()._bind(record, row, until)
-
-
-# --- streams and cancelled calls ------------------------------------------------------------------
-
-
-class StaysBehind(Streams):
-    """A stream's buffered items do not move with its agent."""
-
-    async def carry(self, name: str, life: int, to: str, until: float) -> None:
-        return None
-
-
-class LosesAPiece(StreamWriter):
-    """The last stream item is lost in a move."""
-
-    def row(self) -> list[Any]:
-        method, count, rows = super().row()
-        return [method, count - 1, rows[:-1]]
-
-
-class DoublesAPiece(StreamWriter):
-    """The last stream item is duplicated in a move."""
-
-    def row(self) -> list[Any]:
-        method, count, rows = super().row()
-        return [method, count + 1, [*rows, rows[-1]]]
-
-
-class NeverFull(StreamWriter):
-    """The generator does not wait for its reader."""
-
-    @property
-    def _is_full(self) -> bool:
-        return False
-
-
-def ends_it_for_the_caller(self: Activation, message: Message, why: str) -> None:
-    """The caller is told that the turn was cancelled, but the turn continues."""
-    message.fail(Cancelled(why))
-
-
-def begins_again_unseen(self: Activation, why: str) -> None:
-    """A stream interrupted by a move silently restarts, after the items that were already read."""
-    for turn in self.streams():
-        self._stop(turn, Moved(why))  # pyright: ignore[reportPrivateUsage]
 
 
 PAUSES: dict[str, Any] = {
@@ -461,21 +404,3 @@ MUTANTS = (
         ),
     ),
 )
-
-IN_DOUBT = Mutant(
-    "no-answer-taken-for-a-no", "agents", ((components, "MigrationSource", ResumesInDoubt),)
-)
-"""Random runs rarely trigger this bug, so `tests/chaos/virtual/test_agent_moves.py` scripts a
-scenario.
-"""
-
-
-STREAMS: tuple[Mutant, ...] = (
-    Mutant("stream-stays-behind", "agents", ((components, "Streams", StaysBehind),)),
-    Mutant("stream-loses-a-piece", "agents", ((streams, "StreamWriter", LosesAPiece),)),
-    Mutant("stream-doubles-a-piece", "agents", ((streams, "StreamWriter", DoublesAPiece),)),
-    Mutant("stream-begins-again", "agents", ((Activation, "end_streams", begins_again_unseen),)),
-    Mutant("stream-never-waits", "agents", ((streams, "StreamWriter", NeverFull),)),
-    Mutant("cancelled-goes-on", "agents", ((Activation, "cancel", ends_it_for_the_caller),)),
-)
-"""These need scripted scenarios too, which are in `tests/chaos/virtual/test_streams.py`."""

@@ -9,7 +9,6 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.engine import AgentEngine
-from quorate.hosts.agents.migration.source import MigrationSource
 
 
 def engine_of(machine: Machine) -> AgentEngine:
@@ -26,10 +25,6 @@ def lease_of(machine: Machine) -> HostLease:
 def in_memory(machine: Machine) -> dict[str, Activation]:
     """Return the host's activations, by name."""
     return engine_of(machine).here
-
-
-def mover_of(machine: Machine) -> MigrationSource:
-    return engine_of(machine).parts.migration
 
 
 def watch_messages(machine: Machine, see: Callable[[dict[str, Any]], object]) -> None:

@@ -16,8 +16,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.mutants.agents import IN_DOUBT
-from quorate.chaos.virtual.agents.internals import mover_of
+from quorate.chaos.virtual.agents.internals import engine_of
 from quorate.chaos.virtual.agents.programs import agents_of
 from quorate.chaos.virtual.agents.record import AgentCall
 from quorate.chaos.virtual.agents.subject import AgentsSubject
@@ -27,6 +26,7 @@ from quorate.chaos.virtual.network import Weather
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Report, Run
 from quorate.hosts.agents.migration.source import STEPS
+from tests.chaos.virtual.scripted_mutants import IN_DOUBT
 
 SEEDS = 20 if os.environ.get("QUORATE_SOAK") else 1
 NAME = "n0"
@@ -75,7 +75,7 @@ class Move(AgentsSubject):
 
     def _begin_move(self) -> None:
         source = self._cast["source"]
-        mover_of(source).on_step = self._on_step
+        engine_of(source).parts.migration.on_step = self._on_step
         short = self.options.more["hurt"] == "deafen source"
         timeout_s = MOVE_S if short else 1.0
         self._move(source, self._cast["target"].id, timeout_s)

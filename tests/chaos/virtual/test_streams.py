@@ -14,11 +14,11 @@ from itertools import count
 import pytest
 
 from quorate import Agent
-from quorate.chaos.mutants.agents import STREAMS
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.core.errors import QuorateError, Unavailable
 from quorate.hosts.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, told
+from tests.chaos.virtual.scripted_mutants import STREAMS
 
 PIECES = 2000
 AHEAD_PIECES = 64
