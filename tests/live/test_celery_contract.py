@@ -1,5 +1,6 @@
 """The Celery broker and backend behave like those for Redis. The tests act as the worker."""
 
+import multiprocessing
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
@@ -257,3 +258,66 @@ def test_the_tls_settings_reach_a_host_with_tls(tmp_path):
         with Celery(broker=url, backend=url, set_as_current=False) as app:
             app.conf.broker_use_ssl = app.conf.redis_backend_use_ssl = {"ssl_ca_certs": files.ca}
             assert app.send_task("task").state == "PENDING"
+
+
+def test_a_forked_child_gets_the_result_of_its_parents_last_task(app):
+    *_, result = [app.send_task("task") for _ in range(2)]  # the first one connects
+    app.backend.mark_as_done(result.id, 7)
+    child = multiprocessing.get_context("fork").Process(target=result.get, args=(WAIT_S,))
+    child.start()
+    child.join()
+    assert child.exitcode == 0
+
+
+def test_a_chord_calls_back_after_an_outage_at_its_last_read(app, monkeypatch):
+    read = Mock(side_effect=[quorate.Unavailable("no leader"), None])
+    monkeypatch.setattr(app.backend, "get", read)
+    app.backend.set_chord_size("g", 1)
+    end_part(app, "a", 0)
+    assert next_arguments(app) == [[0]]
+
+
+@with_and_without_bug
+def test_a_requeued_task_is_marked_as_redelivered(app, monkeypatch, has_bug):
+    if has_bug:
+        monkeypatch.setattr("quorate.hosts.queues.broker_api.was_delivered_before", lambda _: False)
+    app.send_task("task")
+    messages = []
+    with (
+        app.connection() as connection,
+        connection.Consumer(kombu.Queue("celery"), on_message=messages.append),
+    ):
+        connection.drain_events(timeout=WAIT_S)
+        messages[0].requeue()
+        connection.drain_events(timeout=WAIT_S)
+    marks = [message.delivery_info.get("redelivered", False) for message in messages]
+    assert marks == [False, not has_bug]
+
+
+def test_a_wait_that_ignores_a_failed_header_is_caught(app, monkeypatch):
+    wait = app.backend.wait_for_pending
+    monkeypatch.setattr(
+        app.backend, "wait_for_pending", lambda result, on_interval, **more: wait(result, **more)
+    )
+    with pytest.raises(exceptions.ChordError):
+        test_a_failed_header_raises_its_own_error(app, follows=True)
+
+
+def test_a_wait_that_watches_another_result_is_caught(app, monkeypatch):
+    monkeypatch.setattr(
+        "quorate.hosts.adapters.celery.link.KeyWatch",
+        lambda kv, keys, after: KeyWatch(kv, [*keys, "results/3"], after),
+    )
+    with pytest.raises(AssertionError, match="results/3"):
+        test_a_wait_receives_only_its_results(app, monkeypatch, "1", is_old_host=False)
+
+
+def test_a_publish_that_raises_for_an_enqueued_task_is_caught(app, host, monkeypatch):
+    def raise_refusal(message, exchange, error):
+        raise error
+
+    monkeypatch.setattr("quorate.hosts.adapters.celery.transport.log", Mock(warning=raise_refusal))
+    with pytest.raises(quorate.QuorateError):
+        test_a_publish_is_refused_only_if_no_queue_has_the_task(
+            app, host, ["full", "open"], monkeypatch
+        )

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+from unittest.mock import Mock
 
 import pytest
 from langgraph.types import Command
 
 import quorate
 import quorate.sync
-from quorate.hosts.adapters.langgraph import pending_writes
+from quorate.hosts.adapters.langgraph import keys, pending_writes
 from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
 
@@ -105,3 +106,14 @@ def test_an_interrupted_graph_resumes_after_the_leader_is_killed(three_hosts):
                 assert done == {"log": [name, "noted" * 200, "yes"]}
                 assert len(list(resumer.get_state_history(thread(name)))) == 4
             assert QuorateStore(other).get(("notes",), "last").value == {"log": ["other"]}
+
+
+def test_a_store_that_refuses_other_threads_is_caught(tmp_path, monkeypatch):
+    block = keys.Keys.block
+
+    def block_without_a_loop(self, work):
+        return block(Mock(_cluster=Mock(loop=None)), work)
+
+    monkeypatch.setattr(keys.Keys, "block", block_without_a_loop)
+    with pytest.raises(quorate.UsageError, match="a blocking call cannot"):
+        test_a_plain_node_uses_a_store_that_was_made_without_a_loop(None, tmp_path, "host")

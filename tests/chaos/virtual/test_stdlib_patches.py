@@ -144,3 +144,13 @@ def test_a_seed_gives_the_same_run_in_every_process():
         return subprocess.check_output([sys.executable, "-c", STORY], env=env)
 
     assert output("1") == output("2")
+
+
+def test_an_untested_interpreter_is_refused_and_left_alone(monkeypatch):
+    monkeypatch.setattr(stdlib_patches, "IS_SUPPORTED", False)
+    assert stdlib_patches._copy(time.time) is time.time
+    with (
+        pytest.raises(quorate.ConfigError, match="use CPython"),
+        stdlib_patches.Ambient(0, None).applied(),
+    ):
+        pass

@@ -103,3 +103,21 @@ def test_one_module_has_the_private_names():
     inherited = {*dir(private_api.BackendBase), *dir(virtual.Channel)}
     foreign = (used - defined) | (defined & inherited)
     assert {name for name in foreign if re.match("_[a-z]", name)} == {"_asdict", "_replace"}
+
+
+def test_an_ignored_key_prefix_is_caught(monkeypatch):
+    monkeypatch.setattr(options, "ACCEPTED", f"{options.ACCEPTED} global_keyprefix")
+    with pytest.raises(pytest.fail.Exception, match="DID NOT RAISE"):
+        test_an_option_is_refused_if_the_table_says_so("global_keyprefix")
+
+
+def test_an_ignored_tls_setting_is_caught(monkeypatch):
+    monkeypatch.setattr(options, "_with_tls", lambda address, *_: address)
+    with pytest.raises(AssertionError, match="None == ''"):
+        test_tls_is_used_or_refused(0, "broker_use_ssl")
+
+
+def test_a_skipped_version_check_is_caught(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.adapters.versions.require_version", lambda *_: None)
+    with pytest.raises(pytest.fail.Exception, match="DID NOT RAISE"):
+        test_an_untested_celery_is_refused(monkeypatch)

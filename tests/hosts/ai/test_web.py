@@ -398,3 +398,10 @@ def test_an_unchecked_colon_is_caught(kind, monkeypatch):
     monkeypatch.setattr(ChatApp, "_chat", lambda self, *args: app._called(self._chat_of, *args))
     with pytest.raises(AssertionError, match="200 == 400"):
         test_an_id_cannot_extend_the_users_name(kind)
+
+
+@pytest.mark.filterwarnings("ignore:AG-UI content")
+def test_decoding_any_number_of_values_is_caught(kind, monkeypatch):
+    monkeypatch.setattr(app, "_has_too_many_values", lambda text: False)
+    with pytest.raises(AssertionError, match="403 == 413"):
+        test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind)
