@@ -136,10 +136,10 @@ async def test_a_cut_is_of_the_links_between_the_two_sides(
     links = RelayLinks(ADDRESSES)
     await links.open()
     await links.partition(minority)
-    assert {pair for pair, relay in links.relays.items() if relay.is_cut} == cut
+    assert {pair for pair, relay in links.relays.items() if not relay._open.is_set()} == cut
     assert set(links.affected) == cut
     await links.heal()
-    assert not any(relay.is_cut for relay in links.relays.values())
+    assert all(relay._open.is_set() for relay in links.relays.values())
     assert not links.affected
     assert links.dial("a") == {there: links.relays["a", there].address for there in "bc"}
     await links.close()
