@@ -18,7 +18,7 @@ import pytest
 from quorate.chaos.demo.agent_record import check
 from quorate.chaos.demo.agents import percentile, spread
 from quorate.consistency.check.history import Operation
-from tests.live.agent_world import World, check_heard
+from tests.live.stale_agents import World, check_heard
 
 pytestmark = pytest.mark.timed
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.browser import chromium, window
 from tests.hosts.agents.runs.orders import CALLS, Orders
-from tests.live.page_world import AGAIN, ODD, TOKENS, shop
+from tests.live.dashboard_shop import AGAIN, ODD, TOKENS, shop
 from tests.live.support import PHONE, Reader
 
 pytestmark = pytest.mark.processes

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate.key_value import QuorateStore
-from tests.hosts.adapters import stories
+from tests.hosts.adapters import contracts
 from tests.hosts.client.world import scenario
 from tests.live.three_hosts import ThreeHosts
 
@@ -23,16 +23,16 @@ def client(hosts: ThreeHosts) -> quorate.Client:
 @scenario
 async def test_the_session(three_hosts: ThreeHosts) -> None:
     async with client(three_hosts) as first, client(three_hosts) as second:
-        await stories.session_agrees_with_a_list(first, 0, 30, timeout=120)
-        await stories.a_runner_remembers(first, second)
-        await stories.large_values_fit(first, 2 << 20)
+        await contracts.session_agrees_with_a_list(first, 0, 30, timeout=120)
+        await contracts.a_runner_remembers(first, second)
+        await contracts.large_values_fit(first, 2 << 20)
 
 
 @scenario
 async def test_the_store_connects_by_itself(three_hosts: ThreeHosts) -> None:
     async with QuorateStore(three_hosts.address, timeout=120) as store:
-        await stories.store_agrees_with_a_dict(store, 0, 20)
-        await stories.store_takes_large_batches(store)
+        await contracts.store_agrees_with_a_dict(store, 0, 20)
+        await contracts.store_takes_large_batches(store)
         await store.put("kept", {"n": 1})
     async with store:
         assert await store.get("kept") == {"n": 1}
@@ -51,8 +51,8 @@ async def test_callers_outlast_the_leader(three_hosts: ThreeHosts) -> None:
             )
             try:
                 while not kill.done():
-                    await stories.writers_and_poppers_share_a_session([first, second], "both", 5)
-                await stories.writers_and_poppers_share_a_session([first, second], "both", 5)
+                    await contracts.writers_and_poppers_share_a_session([first, second], "both", 5)
+                await contracts.writers_and_poppers_share_a_session([first, second], "both", 5)
                 assert await store.get("before") == {"kept": True}
             finally:
                 await kill

@@ -17,8 +17,8 @@ from quorate.core.group.group import Group
 from quorate.hosts.adapters import openai_agents, rows
 from quorate.key_value import QuorateStore
 from quorate.openai_agents import QuorateSession
-from tests.hosts.adapters import stories
-from tests.hosts.adapters.stories import said
+from tests.hosts.adapters import contracts
+from tests.hosts.adapters.contracts import said
 from tests.scenarios import FAST, run_scenario
 
 
@@ -42,16 +42,16 @@ async def stored(host: quorate.Host, namespace: str = "openai_agents") -> list[s
 def test_a_session_agrees_with_a_list(monkeypatch, count: int, ttl: float | None) -> None:
     monkeypatch.setattr(openai_agents, "PAGE_BATCHES", 3)
     on_hosts(
-        count, lambda *hosts: stories.session_agrees_with_a_list(hosts[-1], count, 60, ttl=ttl)
+        count, lambda *hosts: contracts.session_agrees_with_a_list(hosts[-1], count, 60, ttl=ttl)
     )
 
 
 def test_a_runner_remembers() -> None:
-    on_hosts(1, lambda host: stories.a_runner_remembers(host, host))
+    on_hosts(1, lambda host: contracts.a_runner_remembers(host, host))
 
 
 async def share(*hosts: quorate.Host) -> None:
-    await stories.writers_and_poppers_share_a_session(list(hosts), "shared", 5)
+    await contracts.writers_and_poppers_share_a_session(list(hosts), "shared", 5)
     assert await stored(hosts[0]) == []
 
 
@@ -159,16 +159,16 @@ def test_clearing_removes_what_an_interrupted_call_left_and_spares_new_items(mon
 
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_a_store_agrees_with_a_dict(count: int) -> None:
-    on_hosts(count, lambda *h: stories.store_agrees_with_a_dict(QuorateStore(h[-1]), count, 40))
+    on_hosts(count, lambda *h: contracts.store_agrees_with_a_dict(QuorateStore(h[-1]), count, 40))
 
 
 def test_a_store_takes_large_batches() -> None:
-    on_hosts(1, lambda host: stories.store_takes_large_batches(QuorateStore(host)))
+    on_hosts(1, lambda host: contracts.store_takes_large_batches(QuorateStore(host)))
 
 
 def test_values_can_be_larger_than_a_page() -> None:
     async def story(host: quorate.Host) -> None:
-        await stories.large_values_fit(host, 15 << 20)
+        await contracts.large_values_fit(host, 15 << 20)
         with pytest.raises(quorate.LimitExceeded):
             await QuorateSession("s", host).add_items(said("x" * (33 << 20)))
         assert await stored(host) == []
