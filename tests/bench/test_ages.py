@@ -30,12 +30,12 @@ def test_a_read_is_stale_for_as_long_as_a_newer_one_had_been_acknowledged() -> N
     assert found.age.max_ns == 26 * MS
 
 
-def test_what_was_acknowledged_while_the_read_ran_is_not_held_against_it() -> None:
+def test_a_write_acknowledged_during_a_read_does_not_make_it_stale() -> None:
     found = ages(WRITTEN, [Read(11 * MS, 60 * MS, 1)])
     assert found.versions == {0: 1}
 
 
-def test_what_was_read_before_it_was_acknowledged_is_not_older_than_the_newest() -> None:
+def test_a_version_read_before_its_acknowledgement_is_not_stale() -> None:
     found = ages(WRITTEN, [Read(11 * MS, 12 * MS, 2)])
     assert (found.versions, found.stale.max_ns) == ({0: 1}, 0)
 

@@ -89,7 +89,7 @@ def test_a_disk_that_is_full_keeps_the_old_file_and_leaves_no_half_one(
     assert [file.name for file in tmp_path.iterdir()] == ["result.json"]
 
 
-def test_what_was_measured_is_printed_although_it_cannot_be_kept(
+def test_results_are_printed_although_their_file_cannot_be_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def measured(**_: Any) -> dict[str, Any]:

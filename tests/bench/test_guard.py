@@ -24,7 +24,7 @@ def verdicts(**changed: float) -> dict[str, str]:
     return {one.name: one.verdict for one in guard.evaluate(EXPECTED, found)}
 
 
-def test_what_is_as_expected_holds_and_so_does_less() -> None:
+def test_the_guard_accepts_expected_and_lower_counts() -> None:
     assert set(verdicts().values()) == {"held"}
     assert set(verdicts(steps=1500.0).values()) == {"held"}
 

@@ -79,7 +79,7 @@ async def serving(fake: FakeServer) -> AsyncGenerator[FakeServer]:
 
 
 @pytest.mark.parametrize("name", sorted(DIALECTS))
-def test_what_a_dialect_writes_it_reads(name: str) -> None:
+def test_a_dialect_reads_its_own_writes(name: str) -> None:
     fake, dialect = FakeServer(), DIALECTS[name]
     put, get = dialect.put("bench/1", b"\x00\xff"), dialect.get("bench/1")
     assert fake.answer(put.method, put.path, put.body or b"")[0] == 200
@@ -114,7 +114,7 @@ async def test_reading_nothing_is_an_error_and_no_fast_success(name: str) -> Non
         assert done["errors"] >= 4
 
 
-async def test_a_refusal_is_an_error_with_what_was_said() -> None:
+async def test_a_refusal_raises_with_the_servers_message() -> None:
     async with serving(FakeServer(refuses=True)) as fake:
         order = {**ORDER, "op": "put", "dialect": "admin", "urls": [fake.url]}
         done = await http_load.load(order)

@@ -33,7 +33,7 @@ def run(ticks: Ticks, *, ms_each: float, fail_every: int = 0, in_flight: int = 1
     )
 
 
-def test_it_counts_what_completes_in_the_window_and_not_the_warm_up() -> None:
+def test_the_load_counts_calls_in_the_window_and_not_the_warm_up() -> None:
     load = run(Ticks(), ms_each=10)
     assert load.ops == 100
     assert load.errors == 0

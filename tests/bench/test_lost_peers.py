@@ -50,7 +50,7 @@ def ask(run: Context, kind: type[System]) -> list[str]:
     return reached
 
 
-def test_a_peer_that_does_not_start_is_named_with_what_it_said(tmp_path: Path) -> None:
+def test_a_peer_that_does_not_start_is_reported_with_its_output(tmp_path: Path) -> None:
     run = context(tmp_path, RaftGroup, NoSuch)
     assert ask(run, NoSuch) == []
     assert "Bad directive: no-such" in run.lost["no-such"]
@@ -70,7 +70,7 @@ def test_a_peer_that_fails_later_is_named_and_asked_the_next_question(tmp_path: 
     assert run.systems == [RaftGroup, NoSuch]
 
 
-def test_what_is_ours_must_start(tmp_path: Path) -> None:
+def test_a_failed_start_of_quorate_is_not_skipped(tmp_path: Path) -> None:
     with pytest.raises(ChildFailed, match="ours"):
         ask(context(tmp_path, Ours), Ours)
 

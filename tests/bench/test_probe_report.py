@@ -53,7 +53,7 @@ def test_delays_stand_side_by_side() -> None:
     assert line_of(lines, "    catch-up after the load, s") == ["0.10", "0.30"]
 
 
-def test_an_error_of_a_delayed_call_is_told() -> None:
+def test_an_error_of_a_delayed_call_is_reported() -> None:
     broken = Load(0, 3, 1.0, Histogram(), "NoQuorum: none")
     rows = delays.rows({(80, delays.CASES[0]): [broken]}, {})
     assert "strong writes, leader, 80 ms: NoQuorum: none" in lines_of({"delays": {"rows": rows}})
@@ -89,7 +89,7 @@ def test_a_cut_tells_the_shares_and_the_errors_of_each_side() -> None:
     assert told.endswith("NoQuorum 2 (3.01/4.00 ms), OutcomeUnknown 1 (2,000/2,000 ms)")
 
 
-def test_ages_are_told_in_milliseconds_and_versions() -> None:
+def test_ages_are_reported_in_milliseconds_and_versions() -> None:
     written = [Written(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]
     seen = staleness.Seen(
         ages(written, [Read(35 * MS, 36 * MS, 2), Read(35 * MS, 36 * MS, 4)]),
@@ -114,12 +114,12 @@ def test_a_pace_tells_what_was_missed() -> None:
     assert words == ["500", "450", "3.00", "3.00", "3.00", "3.00", "100", "4"]
 
 
-def test_what_a_pace_is_a_share_of_has_a_row_in_levels() -> None:
+def test_every_paced_call_has_a_row_in_levels() -> None:
     assert {call.name for call in CALLS} <= {case.name for case in CASES}
     assert {case.in_flight for case in CASES if case.level == "strong"} == {1, 8, 64, 1024}
 
 
-def test_bytes_are_divided_by_the_operations_and_the_median_is_told() -> None:
+def test_bytes_are_divided_by_the_operations_and_the_median_is_reported() -> None:
     each = disk_and_network.per(Bytes(0, 4096, 10), Bytes(1000, 8192, 510), 10)
     assert each == Bytes(100, 409.6, 50)
     found = disk_and_network.result(
@@ -130,7 +130,7 @@ def test_bytes_are_divided_by_the_operations_and_the_median_is_told() -> None:
     assert line_of(lines, "idle, per second") == ["0", "0", "7"]
 
 
-def test_what_a_process_and_a_folder_write_is_counted(tmp_path: Path) -> None:
+def test_bytes_written_by_a_process_and_to_a_folder_are_counted(tmp_path: Path) -> None:
     assert usage.folder_bytes(tmp_path) == 0
     with (tmp_path / "file").open("wb") as file:
         file.write(os.urandom(100_000))
@@ -143,5 +143,5 @@ def test_what_a_process_and_a_folder_write_is_counted(tmp_path: Path) -> None:
         usage.written_bytes(1 << 30)
 
 
-def test_what_was_not_asked_is_not_told() -> None:
+def test_the_report_omits_benchmarks_that_did_not_run() -> None:
     assert lines_of({}) == []

@@ -36,7 +36,7 @@ def test_unsynced_figures_say_so_and_a_missing_peer_says_why() -> None:
     assert "etcd: skipped: etcd is not on PATH" in text
 
 
-def test_what_promises_less_says_so_beside_its_figures() -> None:
+def test_a_weaker_guarantee_is_marked_beside_its_figures() -> None:
     weaker = copy.deepcopy(result())
     weaker["systems"]["redis"] = {
         "durable": "its own disk",

@@ -50,7 +50,7 @@ async def test_calls_that_never_wait_do_not_starve_the_loop() -> None:
     assert turns >= load.ops // BURST_CALLS
 
 
-def test_what_completes_in_the_warm_up_is_not_counted() -> None:
+def test_calls_in_the_warm_up_are_not_counted() -> None:
     async def scenario() -> tuple[int, float]:
         async def call(_: int) -> None:
             return None
@@ -127,7 +127,7 @@ class Time:
             self.now_ns += 500 * MS
 
 
-def test_what_cannot_begin_is_counted_as_missed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_calls_that_cannot_begin_count_as_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         begun = 0
 
@@ -155,7 +155,7 @@ def test_what_cannot_begin_is_counted_as_missed(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("generate", [paced, paced_in_a_row])
-async def test_what_waited_for_a_stall_is_charged_for_it(generate: Any) -> None:
+async def test_latency_includes_the_wait_for_a_stall(generate: Any) -> None:
     """A closed loop would have one slow sample; here all that was due meanwhile is slow."""
 
     time = Time()

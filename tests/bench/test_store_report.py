@@ -55,5 +55,5 @@ def test_every_comparison_names_one_of_our_cases() -> None:
     assert {alone.beside for alone in ALONE} <= {case.name for case in CASES}
 
 
-def test_what_was_not_asked_is_not_told() -> None:
+def test_the_report_omits_benchmarks_that_did_not_run() -> None:
     assert lines_of({}) == []

@@ -52,7 +52,7 @@ class HeraldWorkload(AgentWorkload):
         await client.host.agents.undrain(host, timeout=agent_workload.CALL_S)
 
 
-class World(AgentScenario):
+class StaleAgentScenario(AgentScenario):
     calls_per_client = 1.0
     """Many slow clients, so that the load continues while some wait for a failed host."""
 

@@ -18,7 +18,7 @@ import pytest
 from quorate.chaos.demo.agent_record import check
 from quorate.chaos.demo.agents import percentile, spread
 from quorate.consistency.check.history import Operation
-from tests.live.stale_agents import World, check_heard
+from tests.live.stale_agents import StaleAgentScenario, check_heard
 
 pytestmark = pytest.mark.timed
 
@@ -46,14 +46,14 @@ def report(test: str, **figures: object) -> None:
     print(f"{test}: " + ", ".join(f"{name} {figure}" for name, figure in figures.items()))
 
 
-async def assert_held(scene: World, names: Sequence[str], least: int) -> None:
+async def assert_held(scene: StaleAgentScenario, names: Sequence[str], least: int) -> None:
     record = check(await scene.final_history(names))
     assert not record["examples"], record
     assert record["checked"] >= least, "too little was acknowledged to prove anything"
 
 
 async def everyone_answers(
-    scene: World, epochs: dict[str, int], at: float, call_s: float = CALL_S
+    scene: StaleAgentScenario, epochs: dict[str, int], at: float, call_s: float = CALL_S
 ) -> tuple[float, float]:
     """Return p50 and p99 of the seconds since `at` until a newer epoch of each agent answered."""
     found = await scene.recovery_times(epochs, at, call_s, AGAIN_S)
@@ -82,7 +82,7 @@ def test_a_host_that_was_paused_beyond_its_lease_does_nothing_any_more(tmp_path:
 
 async def paused(folder: Path) -> None:
     names, heralds = shops("shop", 200), [f"herald:{n}" for n in range(5)]
-    async with World(folder, leader_wait_s=AGAIN_S) as scene:
+    async with StaleAgentScenario(folder, leader_wait_s=AGAIN_S) as scene:
         await scene.start_agents("Shop", names)
         await scene.start_agents("Listener", ["listener"], on="a")
         for round_number in range(ROUNDS):
@@ -97,7 +97,7 @@ async def paused(folder: Path) -> None:
 
 
 async def pause(
-    scene: World, victim: str, names: list[str], heralds: list[str], number: int
+    scene: StaleAgentScenario, victim: str, names: list[str], heralds: list[str], number: int
 ) -> None:
     """SIGSTOP in the middle of everything, until all agents act elsewhere; then SIGCONT."""
     heralds = [f"{herald}/{number}" for herald in heralds]
@@ -162,7 +162,7 @@ def test_a_thousand_agents_of_a_killed_host_answer_again_elsewhere(tmp_path: Pat
 
 async def killed(folder: Path) -> None:
     names = shops("shop", MANY)
-    async with World(folder, leader_wait_s=AGAIN_S) as scene:
+    async with StaleAgentScenario(folder, leader_wait_s=AGAIN_S) as scene:
         leader = await scene.lab.leader(AGAIN_S)
         victim = next(host for host in scene.hosts if host != leader)
         await scene.start_agents("Shop", names, on=victim)
@@ -182,7 +182,7 @@ def test_the_agents_of_a_killed_host_that_led_answer_again(tmp_path: Path) -> No
 
 async def leader_killed(folder: Path) -> None:
     names = shops("shop", 300)
-    async with World(folder, leader_wait_s=AGAIN_S) as scene:
+    async with StaleAgentScenario(folder, leader_wait_s=AGAIN_S) as scene:
         await scene.start_agents("Shop", names)
         await scene.all("probe", names=names)
         for number in range(ROUNDS):
@@ -190,7 +190,7 @@ async def leader_killed(folder: Path) -> None:
         await assert_held(scene, names, 1000)
 
 
-async def kill(scene: World, victim: str, names: list[str], what: str) -> None:
+async def kill(scene: StaleAgentScenario, victim: str, names: list[str], what: str) -> None:
     """kill -9 under load; every agent that was there answers elsewhere in time. Then the host comes
     back, if there is a next time."""
     await scene.call_shops(names, rate=RATE, act_every=10)
@@ -223,7 +223,7 @@ def test_agents_leave_a_host_that_is_drained_or_told_to_stop_and_no_call_fails(
 async def drained(folder: Path) -> None:
     here, there = shops("here", MANY), shops("there", MANY)
     names = [*here, *there]
-    async with World(folder, leader_wait_s=AGAIN_S) as scene:
+    async with StaleAgentScenario(folder, leader_wait_s=AGAIN_S) as scene:
         await scene.start_agents("Shop", here, on="b")
         await scene.start_agents("Shop", there, on="c")
         for number in range(ROUNDS):
@@ -257,7 +257,7 @@ def cancelled_by_its_worker(op: Operation) -> bool:
     return op.host == "c" and str(op.error).startswith("CancelledError")
 
 
-async def drain(scene: World, host: str, number: int) -> None:
+async def drain(scene: StaleAgentScenario, host: str, number: int) -> None:
     before = spread(await scene.where("")).get(host, 0)
     answer = await scene.must("a", "drain", host=host, within_s=AGAIN_S)
     assert host not in (await scene.where("")).values()
@@ -265,7 +265,7 @@ async def drain(scene: World, host: str, number: int) -> None:
     await scene.must("a", "undrain", host=host)
 
 
-async def stop(scene: World, host: str, number: int) -> None:
+async def stop(scene: StaleAgentScenario, host: str, number: int) -> None:
     before = spread(await scene.where("")).get(host, 0)
     at = time.monotonic()
     assert await asyncio.wait_for(scene.lab.terminate(host), AGAIN_S) == 0
@@ -281,7 +281,7 @@ async def stop(scene: World, host: str, number: int) -> None:
 
 
 @pytest.mark.skipif(not SOAK, reason="long")
-def test_any_hurt_in_any_order(tmp_path: Path) -> None:
+def test_agents_survive_any_faults_in_any_order(tmp_path: Path) -> None:
     seed = int(os.environ.get("QUORATE_SEED") or random.SystemRandom().randrange(1 << 32))
     print("seed", seed)
     asyncio.run(anything(tmp_path, random.Random(seed)))
@@ -289,7 +289,7 @@ def test_any_hurt_in_any_order(tmp_path: Path) -> None:
 
 async def anything(folder: Path, rng: random.Random) -> None:
     names = shops("shop", 300)
-    async with World(folder, leader_wait_s=AGAIN_S) as scene:
+    async with StaleAgentScenario(folder, leader_wait_s=AGAIN_S) as scene:
         await scene.start_agents("Shop", names)
         for _ in range(4 * ROUNDS):
             await scene.call_shops(names, rate=RATE, act_every=4)

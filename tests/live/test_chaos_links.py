@@ -29,7 +29,9 @@ PING_S = 1.3
 """A working link carries traffic at least once a second."""
 
 
-def told(folder: Path, scenario: Callable[[LabCluster], Awaitable[None]], **more: Any) -> None:
+def run_with_cluster(
+    folder: Path, scenario: Callable[[LabCluster], Awaitable[None]], **more: Any
+) -> None:
     async def run() -> None:
         cluster = LabCluster(
             folder,
@@ -89,7 +91,7 @@ def test_cut_links_are_cut_and_no_others(tmp_path: Path, toxiproxy_binary: Path)
         await cluster.heal()
         await cluster.ready(300)
 
-    told(tmp_path, scenario)
+    run_with_cluster(tmp_path, scenario)
 
 
 def test_a_learner_a_new_life_and_a_link_of_one_that_stands_still(
@@ -110,7 +112,7 @@ def test_a_learner_a_new_life_and_a_link_of_one_that_stands_still(
         await cluster.ready(300)
         assert cluster.lives(leader) == 2
 
-    told(tmp_path, scenario, learners="d")
+    run_with_cluster(tmp_path, scenario, learners="d")
 
 
 @pytest.mark.parametrize("name", ["membership", "fsync-fails+slow", "clock-jump,disk-full"])
@@ -133,4 +135,4 @@ def test_faults_from_inside_show_and_heal(
         leader = await cluster.leader()
         assert counters[leader]["members"] == [[host, "voter"] for host in cluster.hosts]
 
-    told(tmp_path, scenario)
+    run_with_cluster(tmp_path, scenario)

@@ -42,7 +42,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
 
 
 @pytest.mark.parametrize(("workload", "nemesis"), PAIRS)
-def test_it_holds(
+def test_the_checks_pass_under_faults(
     workload: str, nemesis: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verdicts, "OPERATIONS_PER_S_MIN", 1.0)

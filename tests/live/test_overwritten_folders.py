@@ -40,7 +40,7 @@ def test_an_overwritten_folder_does_not_vote(tmp_path):
     assert not run_real(elects_without_the_newest_folder(tmp_path))
 
 
-def test_it_votes_if_seals_are_ignored(tmp_path, monkeypatch):
+def test_an_overwritten_host_votes_if_seals_are_ignored(tmp_path, monkeypatch):
     monkeypatch.setattr(Seal, "_is_broken", lambda seal, record: False)
     assert run_real(elects_without_the_newest_folder(tmp_path))
 

@@ -28,7 +28,7 @@ NOTICED_S = 15.0
 """The next timer of the lock would end twice as late, after a third of its time to live."""
 
 
-def test_who_slept_stops_working_under_its_lock_when_it_wakes(tmp_path: Path) -> None:
+def test_a_suspended_holder_stops_working_under_its_lock_when_it_wakes(tmp_path: Path) -> None:
     program = subprocess.Popen(
         [sys.executable, "-m", "tests.live.test_sleep", str(tmp_path)],
         stdin=subprocess.PIPE,

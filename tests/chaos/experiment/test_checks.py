@@ -94,7 +94,7 @@ def test_unfinished_final_reads_are_neither_a_pass_nor_a_loss() -> None:
         ("eventual", "local", 1, False),
     ],
 )
-def test_a_stale_read_is_judged_by_its_level(
+def test_a_stale_read_is_checked_by_its_level(
     store: str, level: str, rank: int | None, stale: bool
 ) -> None:
     story, more = Story(store), {"session": "s"} if level == "session" else {}

@@ -110,7 +110,7 @@ def test_a_minority_that_lasts_to_the_end_is_excused() -> None:
 
 @pytest.mark.parametrize("calls", [0, 10], ids=["no calls", "no calls during the fault"])
 @pytest.mark.parametrize("text", [RESUME, "writes never stop", "9% of writes take less than 1 s"])
-def test_nothing_to_judge_is_not_a_pass(text: str, calls: int) -> None:
+def test_nothing_to_check_is_not_a_pass(text: str, calls: int) -> None:
     assert decided(text, ISOLATE_A, calls=calls).startswith("unknown")
 
 

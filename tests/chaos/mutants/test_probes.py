@@ -25,7 +25,7 @@ def done(process: str, at: int, f: str, key: str | None, value: Any, answer: Any
     ]
 
 
-def test_who_believes_after_another_was_granted_is_seen() -> None:
+def test_a_holder_that_outlasts_the_next_grant_is_found() -> None:
     first = done("a", 0, "acquire", "x", None, 3)
     told = done("a", 2, "believe", "x", 3, True)
     second = done("b", 4, "acquire", "x", None, 7)

@@ -85,10 +85,10 @@ def ns(time_s: float) -> int:
 
 
 @dataclass
-class _World:
+class _Generator:
     scene: Scene
     rng: Random
-    told: list[tuple[float, int, Event]] = field(default_factory=list[tuple[float, int, Event]])
+    queued: list[tuple[float, int, Event]] = field(default_factory=list[tuple[float, int, Event]])
     queue: list[tuple[float, int, Any]] = field(default_factory=list[tuple[float, int, Any]])
     values: dict[str, list[int | None]] = field(default_factory=dict[str, list[int | None]])
     injected: bool = False
@@ -97,7 +97,7 @@ class _World:
     ticket: Any = field(default_factory=count)
 
     def tell(self, time: float, event: Event) -> None:
-        heappush(self.told, (time, next(self.ticket), event))
+        heappush(self.queued, (time, next(self.ticket), event))
 
     def at(self, time: float, what: Any) -> None:
         heappush(self.queue, (time, next(self.ticket), what))
@@ -113,7 +113,7 @@ class _World:
                     self._invoke(time, what[1], what[2])
             else:
                 self._effect(time, *what[1:])
-        ordered = [heappop(self.told) for _ in range(len(self.told))]
+        ordered = [heappop(self.queued) for _ in range(len(self.queued))]
         return [event for _, _, event in ordered]
 
     def _invoke(self, time: float, host: str, client: str) -> None:
@@ -176,7 +176,7 @@ class _World:
 def make(scene: Scene | None = None) -> Run:
     """Generate and check a run of a register under network partitions."""
     scene = scene or Scene()
-    events = _World(scene, Random(scene.seed)).run()
+    events = _Generator(scene, Random(scene.seed)).run()
     faults: list[dict[str, Any]] = []
     for cut in scene.cuts:
         others = [host for host in scene.hosts if host != cut.host]

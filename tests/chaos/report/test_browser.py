@@ -98,7 +98,7 @@ def test_without_a_browser_the_error_says_what_to_do(
         ("exec tail -f /dev/null", "within"),
     ],
 )
-def test_a_browser_that_fails_is_told(
+def test_a_browser_that_fails_is_reported(
     folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, complaint: str
 ) -> None:
     fake = tmp_path / "browser"

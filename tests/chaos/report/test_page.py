@@ -71,7 +71,7 @@ def test_every_chart_has_a_title_a_text_and_a_drawing_for_each_width(broken: Nod
         assert " s; " in frame.attributes["aria-label"]
 
 
-def test_the_counterexample_is_marked_in_every_picture_and_told_as_text(
+def test_the_counterexample_is_marked_in_every_picture_and_reported_as_text(
     broken: Node, stale: Run
 ) -> None:
     count = len(stale.run["verdicts"][0]["counterexample"])
@@ -96,7 +96,7 @@ def test_the_faults_stand_in_a_table_with_what_they_cost(broken: Node) -> None:
     assert len(bands) == 3  # wide, narrow, legend
 
 
-def test_versions_options_and_seed_are_told(broken: Node) -> None:
+def test_versions_options_and_seed_are_reported(broken: Node) -> None:
     text = broken.by_id("environment").text
     for fact in ("quorate 0.1.0", "toxiproxy 2.12.0", "seed 7", "seconds 20.0"):
         assert fact in text
@@ -158,7 +158,7 @@ def test_one_call_and_one_moment_make_a_page() -> None:
             parse(page(record(history, faults, x=1)))
 
 
-def test_a_counterexample_that_is_not_in_the_history_is_shown_as_the_judge_told_it() -> None:
+def test_a_counterexample_outside_the_history_shows_the_checkers_text() -> None:
     plain = {"process": "q", "start": 5.0, "end": None, "outcome": "unknown", "what": "write x 3"}
     verdict = {"verdict": "broken", "model": "register", "anomalies": [], "counterexample": [plain]}
     root = parse(page(record([event("invoke", "a.1/0", 1.0, f="read")], verdicts=[verdict])))
@@ -170,7 +170,7 @@ def test_a_counterexample_that_is_not_in_the_history_is_shown_as_the_judge_told_
 EVIL = "<script>alert(1)</script>\"'><img src=x onerror=alert(1)>&lt;\x00\u202e]]>--></style>"
 
 
-def test_what_a_run_says_is_never_markup() -> None:
+def test_text_from_a_run_is_escaped() -> None:
     history = [
         event("invoke", EVIL, 1.0, f=EVIL, key=EVIL, value=EVIL, host=EVIL, level=EVIL),
         event("fail", EVIL, 1.5, error=EVIL),

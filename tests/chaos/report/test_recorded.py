@@ -29,7 +29,7 @@ def test_times_begin_with_the_run() -> None:
     assert found.notes == []
 
 
-def test_a_worker_is_one_across_the_lives_of_its_host() -> None:
+def test_a_worker_keeps_its_identity_across_restarts() -> None:
     found = record(
         [
             event("invoke", "a.1/0", 1.0, f="read"),
@@ -44,7 +44,7 @@ def test_a_worker_is_one_across_the_lives_of_its_host() -> None:
     ]
 
 
-def test_the_order_of_hosts_told_by_nobody_is_that_of_their_names() -> None:
+def test_hosts_are_ordered_by_name_by_default() -> None:
     found = record(
         [event("invoke", "c.1/0", 1.0, f="read")], [struck("x", "begin", 1, pairs=[["b", "a"]])]
     )
@@ -64,7 +64,7 @@ def test_the_order_of_hosts_told_by_nobody_is_that_of_their_names() -> None:
         ([event("invoke", "a", 2.0, f="r"), event("invoke", "b", 1.0, f="r")], "sorted", 2),
     ],
 )
-def test_what_is_broken_is_left_out_and_named(rows: list[str], note: str, calls: int) -> None:
+def test_damaged_records_are_omitted_and_reported(rows: list[str], note: str, calls: int) -> None:
     found = record(rows, x=1)
     assert len(found.calls) == calls
     assert any(note in text for text in found.notes), found.notes
@@ -78,7 +78,7 @@ def test_an_answer_that_was_written_before_its_call_is_put_behind_it() -> None:
 
 
 @pytest.mark.parametrize("run", ["", "[1]", "{", "null", '"x"', "[" * 100_000])
-def test_a_run_without_a_readable_run_json_is_told(run: str) -> None:
+def test_a_run_without_a_readable_run_json_is_reported(run: str) -> None:
     found = recorded("x", run)
     assert found.run == {}
     assert any("run.json" in note for note in found.notes)

@@ -85,7 +85,7 @@ def test_latest_follows_the_link(runs: Path) -> None:
     visit(runs, scenario)
 
 
-def test_a_run_that_goes_on_has_a_page_made_anew(runs: Path) -> None:
+def test_the_page_of_a_run_in_progress_is_regenerated(runs: Path) -> None:
     place = runs / "20260103-000000-register-none-3"
     place.mkdir()
     (place / "history.jsonl").write_text("")
@@ -148,7 +148,7 @@ def test_a_run_json_of_any_kind_leaves_the_list_whole(runs: Path) -> None:
     visit(runs, scenario)
 
 
-def test_no_folder_and_a_taken_port_are_told(tmp_path: Path) -> None:
+def test_no_folder_and_a_taken_port_are_reported(tmp_path: Path) -> None:
     async def scenario(session: aiohttp.ClientSession, url: str) -> None:
         port = int(url.rsplit(":", 1)[1].strip("/"))
         with pytest.raises(ConfigError, match="another port"):

@@ -27,7 +27,7 @@ def followers(world: World) -> list[Machine]:
     return [machine for machine in world.running() if machine is not world.leader()]
 
 
-def told(
+def run_on_host(
     world: World, machine: Machine, work: Callable[[Host], Awaitable[Any]], seconds: float = 10.0
 ) -> Any:
     """Return the result or the error of a program on that host, or None if it is still waiting."""

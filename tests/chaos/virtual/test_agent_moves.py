@@ -128,7 +128,7 @@ class Move(AgentsSubject):
         machine.spawn(host.transfer_leadership(self._cast["target"].id))
 
 
-def told(step: str, affected: str, strategy: str, seed: int = 0) -> Report:
+def run_move(step: str, affected: str, strategy: str, seed: int = 0) -> Report:
     """Of a run that reached the step."""
     more: dict[str, Any] = {
         "step": step,
@@ -168,7 +168,7 @@ def test_whatever_happens_at_a_step_of_a_move_nothing_is_lost_or_doubled(
 ) -> None:
     strategy = STRATEGIES[(STEPS.index(step) + INJECTIONS.index(affected)) % len(STRATEGIES)]
     for seed in range(SEEDS):
-        report = told(step, affected, strategy, seed)
+        report = run_move(step, affected, strategy, seed)
         assert report.verdict == "held", (seed, report.findings, report.story[-30:])
         assert report.counts["answered"] > 20
 
@@ -179,7 +179,7 @@ def test_whatever_happens_at_a_step_of_a_move_nothing_is_lost_or_doubled(
 def test_a_source_that_takes_no_answer_for_a_no_is_found() -> None:
     for seed in range(20):
         with IN_DOUBT.injected():
-            report = told("binding", "deafen source", STRATEGIES[0], seed)
+            report = run_move("binding", "deafen source", STRATEGIES[0], seed)
         if any("had reassigned the agent to" in text for text in report.findings):
             return
     pytest.fail("it was not found")

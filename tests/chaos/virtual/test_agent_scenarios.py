@@ -11,7 +11,7 @@ import pytest
 from quorate import Agent
 from quorate.core.errors import Fenced, OutcomeUnknown
 from quorate.hosts.host import Host
-from tests.chaos.virtual.scenarios import cluster, followers, told
+from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 
 pytestmark = pytest.mark.quick
 
@@ -54,12 +54,12 @@ def test_a_start_that_waited_for_a_place_ends_by_its_deadline() -> None:
             world.network.block(link, 60.0)
 
     began = world.now
-    assert told(world, machine, start) is not None
+    assert run_on_host(world, machine, start) is not None
     assert 1.0 <= ended[0] - began < 1.0 + LATE_S
     world.end()
 
 
-def test_what_a_host_asks_its_own_agents_ends_when_it_fails() -> None:
+def test_calls_to_local_agents_end_when_their_host_fails() -> None:
     world = cluster()
     machine = followers(world)[0]
 
@@ -72,7 +72,7 @@ def test_what_a_host_asks_its_own_agents_ends_when_it_fails() -> None:
         write = host.kv.put("k", 1)
         return list(await asyncio.gather(begun, waiting, write, return_exceptions=True))
 
-    first, second, _ = told(world, machine, ask)
+    first, second, _ = run_on_host(world, machine, ask)
     assert not machine.running
     assert isinstance(first, OutcomeUnknown) and isinstance(second, Fenced)
     world.end()

@@ -26,7 +26,7 @@ def test_seeds_of_a_subject_of_ones_own_hold(capsys: pytest.CaptureFixture[str])
     assert summary["answered"] > 100
 
 
-def test_a_failure_is_told_in_as_few_troubles_as_bring_it_about_and_replays(
+def test_a_failure_is_reduced_to_the_fewest_faults_and_replays(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """`Touchy` needs one host down while another is isolated, which takes only a few of a seed's
@@ -58,7 +58,7 @@ def test_a_failure_is_told_in_as_few_troubles_as_bring_it_about_and_replays(
         (["--seed", "1", "--only", "x"], "comma-separated numbers"),
     ],
 )
-def test_what_cannot_be_run_is_refused(
+def test_invalid_arguments_are_refused(
     capsys: pytest.CaptureFixture[str], words: list[str], said: str
 ) -> None:
     code, told = run(capsys, *words)

@@ -12,7 +12,7 @@ from quorate.chaos.control.node import Data
 from quorate.chaos.sim.engine import main
 
 
-def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_troubles() -> None:
+def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_faults() -> None:
     seeds = ("--first-seed", "5", "--seeds", "12")
     told = subprocess.run(
         [sys.executable, "-m", "quorate.chaos.sim.engine", "--unpatched", *seeds],

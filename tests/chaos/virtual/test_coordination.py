@@ -25,7 +25,7 @@ SEEDS_MAX = 40
 
 
 @pytest.mark.parametrize("subject", KNOWN)
-def test_it_holds(subject: str) -> None:
+def test_the_checks_pass_under_faults(subject: str) -> None:
     answered = 0
     for seed, kinds in enumerate(KINDS):
         options = draw(seed, (subject,), kinds=kinds, all_kinds=True, per_s=1.0)

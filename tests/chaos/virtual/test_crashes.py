@@ -134,7 +134,7 @@ def slow_poison_among_long_steps():
         poison_among_innocents(farm, ["step:poison"], ["step:long", "step:longer"], 30)
 
 
-def test_slow_poison_is_told_from_long_innocent_steps():
+def test_slow_poison_is_distinguished_from_long_healthy_steps():
     slow_poison_among_long_steps()
 
 

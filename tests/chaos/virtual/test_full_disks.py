@@ -7,7 +7,7 @@ from typing import Any
 from quorate import Agent
 from quorate.core.errors import QuorateError
 from quorate.hosts.host import Host
-from tests.chaos.virtual.scenarios import cluster, followers, told
+from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 
 
 class Counter(Agent):
@@ -42,16 +42,16 @@ def test_an_agent_on_a_full_disk_reads_no_state_older_than_what_it_wrote() -> No
         host.agents.register(Counter)
         await host.agents.start(Counter, "counter", hints={"host": place.id})
 
-    told(world, place, start)
-    assert told(world, place, add) == 1
+    run_on_host(world, place, start)
+    assert run_on_host(world, place, add) == 1
     place.disk.model.full = True
-    answers: list[Any] = [told(world, place, add) for _ in range(4)]
+    answers: list[Any] = [run_on_host(world, place, add) for _ in range(4)]
     place.disk.model.full = False
-    answers += [told(world, place, add) for _ in range(4)]
+    answers += [run_on_host(world, place, add) for _ in range(4)]
     counted = [answer for answer in answers if not isinstance(answer, QuorateError)]
     assert counted == sorted(set(counted)), "an answered count was counted again"
     assert len(counted) >= 4
-    total, everywhere = told(world, place, both)
+    total, everywhere = run_on_host(world, place, both)
     assert total == everywhere == counted[-1]
     world.end()
 
@@ -66,9 +66,9 @@ def test_a_host_with_a_full_disk_outlives_the_first_message_between_stores() -> 
         await store.put("k", 1)
         return await store.get("k")
 
-    assert told(world, writer, write) == 1
+    assert run_on_host(world, writer, write) == 1
     world.go(2.0)
     assert full.running and not world.findings
     full.disk.model.full = False
-    assert told(world, full, lambda host: host.store("carts").get("k")) == 1
+    assert run_on_host(world, full, lambda host: host.store("carts").get("k")) == 1
     world.end()

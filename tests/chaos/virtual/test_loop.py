@@ -33,7 +33,7 @@ async def work() -> None:
     await asyncio.sleep(0)
 
 
-def test_what_was_planned_when_the_process_was_killed_is_closed() -> None:
+def test_scheduled_work_is_closed_when_its_process_is_killed() -> None:
     def scenario(loop: LifeLoop, life: Life, queue: EventQueue) -> None:
         loop.create_task(work())
         life.end()
@@ -42,7 +42,7 @@ def test_what_was_planned_when_the_process_was_killed_is_closed() -> None:
     assert warned(scenario) == []
 
 
-def test_what_a_dead_process_plans_while_it_is_cleaned_up_is_closed() -> None:
+def test_work_scheduled_during_cleanup_is_closed() -> None:
     async def tidy(loop: LifeLoop) -> None:
         try:
             await loop.create_future()

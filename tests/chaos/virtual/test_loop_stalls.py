@@ -73,7 +73,7 @@ def test_a_stall_costs_neither_lease_nor_leadership(leads: bool) -> None:
     world.end()
 
 
-def test_a_process_that_nobody_speaks_for_is_given_up_in_time() -> None:
+def test_a_process_without_heartbeats_is_marked_as_failed_in_time() -> None:
     world = with_agents()
     leader = world.leader()
     assert leader is not None

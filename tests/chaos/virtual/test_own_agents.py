@@ -98,7 +98,7 @@ def opened(seed, nemesis):
     ],
     ids=["two activations", "two holders"],
 )
-def test_what_must_never_be_fails_the_test_with_what_happened(scenario, mutants, found):
+def test_an_invariant_violation_fails_the_test_with_its_trace(scenario, mutants, found):
     """With a host that goes on after its lease; and, without that fault, nothing is found until
     then."""
     for seed in range(1, 10):
@@ -133,7 +133,7 @@ def test_a_seed_is_the_same_run_each_time():
 
 
 @pytest.mark.quorate(virtual=True)
-def test_what_is_not_there_in_virtual_time_is_refused_with_a_reason(quorate_cluster):
+def test_a_call_that_virtual_time_lacks_is_refused_with_a_reason(quorate_cluster):
     async def scenario():
         await asyncio.to_thread(print)
 

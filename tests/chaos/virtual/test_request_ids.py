@@ -58,7 +58,7 @@ def test_one_id_is_one_write_on_all_hosts() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_what_is_tried_until_it_is_answered_happens_once(seed: int) -> None:
+def test_a_request_that_is_retried_until_answered_happens_once(seed: int) -> None:
     cluster = VirtualCluster(3, dict(FAST), seed=seed, trouble="kills,cuts", per_s=1.0)
     rng = random.Random(seed)
 

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.consistency.ring.placement import ranking
 from quorate.core.errors import NotCommitted, QuorateError
-from tests.chaos.virtual.scenarios import cluster, followers, told
+from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 
 
 def started(seed: int) -> tuple[World, Machine]:
@@ -60,7 +60,7 @@ def test_an_owner_that_cannot_open_its_stores_is_passed_over() -> None:
         return [await store.get(f"k{number}") for number in range(20)]
 
     with world.isolated():
-        assert told(world, leader, count, 30.0) == list(range(1, 21))
+        assert run_on_host(world, leader, count, 30.0) == list(range(1, 21))
     assert not full.host.stores.is_open
     world.end()
 
@@ -95,15 +95,15 @@ def test_a_session_never_updates_a_key_from_less_than_it_wrote(hosts) -> None:
         return outcomes
 
     with world.isolated():
-        owned, token = told(world, leader, write)
+        owned, token = run_on_host(world, leader, write)
         for link in world.network.of(away.id):
             world.network.block(link, 0.0)
         world.go(16.0)
         assert away.id not in leader.host.stores.replica.ring.hosts
-        assert told(world, leader, update, 30.0) == ["refused"] * len(owned) != []
+        assert run_on_host(world, leader, update, 30.0) == ["refused"] * len(owned) != []
         world.network.heal()
         world.go(10.0)
-        assert told(world, leader, update, 30.0) == [100] * len(owned)
+        assert run_on_host(world, leader, update, 30.0) == [100] * len(owned)
     world.end()
 
 
@@ -147,11 +147,11 @@ def test_an_update_that_waits_while_its_key_moves_away_keeps_the_value() -> None
 
     given = []
     with world.isolated():
-        key = told(world, owner, put)
+        key = run_on_host(world, owner, put)
         world.go(2.0)
         for link in world.network.of(away.id):
             world.network.block(link, 0.0)
-        token = told(world, away, write_in_a_session)
+        token = run_on_host(world, away, write_in_a_session)
         owner.spawn(update(owner.host))
         learners.admit(world, newcomer)
         assert world.go_until(lambda: owner.host.stores.replica.read("counts", key) is None, 45.0)

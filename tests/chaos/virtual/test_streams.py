@@ -17,7 +17,7 @@ from quorate import Agent
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.core.errors import QuorateError, Unavailable
 from quorate.hosts.host import Host
-from tests.chaos.virtual.scenarios import cluster, followers, told
+from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 from tests.chaos.virtual.scripted_mutants import STREAMS
 
 PIECES = 2000
@@ -101,7 +101,7 @@ def findings() -> list[str]:
             found.append(f"it kept {kept}")
         found.extend(await hum(host))
 
-    error = told(world, here, read, 60.0)
+    error = run_on_host(world, here, read, 60.0)
     world.end()
     return [*found, *([str(error)] if error is not None else [])]
 

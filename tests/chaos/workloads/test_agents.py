@@ -80,7 +80,7 @@ def test_an_answer_of_the_dead_is_found() -> None:
     assert check_families(pen.history()).kinds == {"answer-of-the-dead"}
 
 
-def test_who_was_never_ended_may_live() -> None:
+def test_an_agent_that_was_never_stopped_may_exist() -> None:
     pen = Pen()
     pen.ok("c", "begin", "own/1")
     pen.ok("c", "own", "own/1", "own/1/0")

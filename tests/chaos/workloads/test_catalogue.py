@@ -35,6 +35,6 @@ def test_a_users_own_is_found_by_module_and_class() -> None:
         (f"{__name__}:pytest", "not a class that inherits"),
     ],
 )
-def test_what_is_no_workload_is_said_so(name: str, says: str) -> None:
+def test_an_invalid_workload_is_refused(name: str, says: str) -> None:
     with pytest.raises(UsageError, match=says):
         workload_of(name)

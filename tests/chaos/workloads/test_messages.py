@@ -12,7 +12,7 @@ from quorate.chaos.workloads.messages import check_messages
 from tests.chaos.workloads.written import Pen
 
 
-def told(heard: list[int], requests: list[str]) -> Pen:
+def two_tells(heard: list[int], requests: list[str]) -> Pen:
     """`ann` tells `bob` twice."""
     pen = Pen()
     for request in ("r1", "r2"):
@@ -35,10 +35,10 @@ def told(heard: list[int], requests: list[str]) -> Pen:
         ([1, 2], ["r1", "r2", "r2"], "broken"),
     ],
 )
-def test_what_stands_in_the_books_is_checked(
+def test_the_agents_records_are_checked(
     heard: list[int], requests: list[str], verdict: str
 ) -> None:
-    assert check_messages(told(heard, requests).history()).verdict == verdict
+    assert check_messages(two_tells(heard, requests).history()).verdict == verdict
 
 
 def test_books_that_nobody_read_are_no_pass() -> None:

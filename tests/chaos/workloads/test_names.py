@@ -31,13 +31,13 @@ def test_two_bindings_of_one_epoch_are_found() -> None:
     assert check_bindings(pen.history()).kinds == {"two-bindings"}
 
 
-def test_a_linearizable_look_at_an_old_binding_is_found() -> None:
+def test_a_linearizable_lookup_of_an_old_binding_is_found() -> None:
     pen = a_good_run()
     pen.ok("c", "look", "n", None, ["a#1", 7], level="linearizable")
     assert check_bindings(pen.history()).kinds == {"stale-binding"}
 
 
-def test_a_look_that_overlaps_the_new_binding_may_see_the_old_one() -> None:
+def test_a_lookup_that_overlaps_the_new_binding_may_see_the_old_one() -> None:
     pen = a_good_run()
     pen.begin("c", "look", "n", level="linearizable")
     pen.ok("b", "acquire", "n", "b#3", 12)

@@ -32,9 +32,7 @@ def pushed() -> Pen:
         ([["c", 1], ["d", 1], None, ["c", 3]], {"lost-message"}),
     ],
 )
-def test_what_is_wrong_with_a_queue_is_found(
-    rows: list[list[object] | None], kinds: set[str]
-) -> None:
+def test_violations_of_a_queue_are_found(rows: list[list[object] | None], kinds: set[str]) -> None:
     pen = pushed()
     pen.ok("f", "final", "q", None, rows)
     found = check_queues(pen.history())

@@ -43,7 +43,7 @@ def verdict_of(
     [{}, {"deeds": [DEEDS[0], *DEEDS]}, {**FAILS, "deeds": DEEDS + UNDOS}, {"acknowledged": False}],
     ids=["plain", "cut off and tried again", "undone", "started in doubt"],
 )
-def test_what_is_promised_holds(scenario: dict[str, Any]) -> None:
+def test_a_valid_history_of_runs_passes(scenario: dict[str, Any]) -> None:
     assert verdict_of(**scenario).verdict == "held"
 
 
@@ -74,5 +74,5 @@ def test_a_broken_promise_is_named(scenario: dict[str, Any], words: str) -> None
     [{"read": False}, {"answer": OPEN, "settled": False}, {**NO_TRACE, "acknowledged": False}],
     ids=["nobody looked", "still at work", "nothing began"],
 )
-def test_what_proves_nothing_is_unknown(scenario: dict[str, Any]) -> None:
+def test_an_inconclusive_history_is_unknown(scenario: dict[str, Any]) -> None:
     assert verdict_of(**scenario).verdict == "unknown"

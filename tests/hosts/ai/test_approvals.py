@@ -58,7 +58,7 @@ async def test_an_edit_is_validated_and_recorded_as_what_ran():
         assert (await chat.history())[1].text == 'pay({"cents":5}) -> receipt-5'
 
 
-async def test_the_model_sees_the_reason_for_a_denial_and_the_other_decision_is_told():
+async def test_the_model_sees_the_reason_for_a_denial_and_the_other_decision_is_reported():
     async with one_on_b(Shop) as (cluster, chat):
         run, _, ask = await asking(cluster, chat)
         won, lost = await asyncio.gather(

@@ -40,7 +40,7 @@ async def test_questions_are_answered_in_their_order_each_with_all_before_it():
 
 @pytest.mark.parametrize("how", ["kill", "move"])
 @pytest.mark.parametrize(("at_s", "requests"), [(0.5, 2), (1.19, 3)], ids=["in-tool", "in-text"])
-async def test_what_ended_is_not_paid_or_done_again(how, at_s, requests):
+async def test_finished_requests_and_tools_are_not_repeated(how, at_s, requests):
     async with one_on_b(Parrot, Till) as (cluster, chat):
         agents = cluster.hosts["a"].agents
         till = await agents.start(Till, "till:one", hints={"host": "c"})
@@ -165,7 +165,7 @@ async def test_output_and_tools_on_a_class_or_in_args():
         ({"model": "test", "context_chars_max": 3}, "four", "the limit is 3"),
     ],
 )
-async def test_mistakes_are_told(args, said, text):
+async def test_invalid_use_raises_a_clear_error(args, said, text):
     async with one_on_b(Till, Chat) as (cluster, _):
         with pytest.raises(quorate.QuorateError, match=text):
             await cluster.hosts["a"].agents.get(Chat, "chat", args=args).say(said)

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.processes
 MODULE = "tests.chaos.live.cluster.small_worker"
 
 
-def told(
+def run_with_cluster(
     binary: Path,
     folder: Path,
     scenario: Callable[[LabCluster], Awaitable[None]],
@@ -54,7 +54,7 @@ def alive(pid: int) -> bool:
     return True
 
 
-def test_what_a_host_is_told(toxiproxy_binary: Path, tmp_path: Path) -> None:
+def test_a_host_receives_its_settings(toxiproxy_binary: Path, tmp_path: Path) -> None:
     async def scenario(cluster: LabCluster) -> None:
         told_to = (await cluster.order("b", "settings"))["settings"]
         assert told_to["workload"] == "mine" and told_to["plant"] == "P1"
@@ -70,7 +70,7 @@ def test_what_a_host_is_told(toxiproxy_binary: Path, tmp_path: Path) -> None:
         again = (await cluster.order("b", "settings"))["settings"]
         assert again["incarnation"] == 2 and again["host"] == host
 
-    told(
+    run_with_cluster(
         toxiproxy_binary,
         tmp_path,
         scenario,
@@ -98,7 +98,7 @@ def test_heal_makes_everything_as_new(toxiproxy_binary: Path, tmp_path: Path) ->
         assert (await cluster.order("b", "anything"))["ok"]
         assert await cluster.leader() in cluster.hosts
 
-    told(toxiproxy_binary, tmp_path, scenario)
+    run_with_cluster(toxiproxy_binary, tmp_path, scenario)
 
 
 def test_nothing_is_left_running_not_even_what_stands_still(
@@ -112,7 +112,7 @@ def test_nothing_is_left_running_not_even_what_stands_still(
 
     pids: list[int] = []
     with pytest.raises(RuntimeError, match="in the middle"):
-        pids += told(toxiproxy_binary, tmp_path, scenario)
+        pids += run_with_cluster(toxiproxy_binary, tmp_path, scenario)
     assert not any(map(alive, pids))
 
 
@@ -126,7 +126,7 @@ def test_a_host_that_is_being_stopped_is_started_again_only_when_it_ended(
         await cluster.start_host("a")
         assert cluster.lives("a") == 2 and (await cluster.order("a", "anything"))["ok"]
 
-    told(toxiproxy_binary, tmp_path, scenario)
+    run_with_cluster(toxiproxy_binary, tmp_path, scenario)
 
 
 def test_a_host_that_does_not_start_is_an_error_with_the_end_of_its_log(
@@ -136,4 +136,4 @@ def test_a_host_that_does_not_start_is_an_error_with_the_end_of_its_log(
         raise AssertionError("it started")
 
     with pytest.raises(LabError, match=r"(?s)did not start.*cannot start.*the reason is here"):
-        told(toxiproxy_binary, tmp_path, scenario, plant="fails")
+        run_with_cluster(toxiproxy_binary, tmp_path, scenario, plant="fails")

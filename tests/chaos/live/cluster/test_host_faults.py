@@ -18,7 +18,7 @@ pytestmark = pytest.mark.processes
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 
 
-def told(
+def run_with_host(
     folder: Path, scenario: Callable[[Host], Awaitable[None]], *, prepared: bool = True
 ) -> None:
     async def run() -> None:
@@ -43,7 +43,7 @@ def test_a_full_disk_refuses_and_has_room_again(tmp_path: Path) -> None:
         await host.kv.put("k", 3, timeout=10.0)
         assert await host.kv.get("k") == 3
 
-    told(tmp_path, scenario)
+    run_with_host(tmp_path, scenario)
 
 
 def test_an_fsync_that_fails_takes_the_host_out_of_service(tmp_path: Path) -> None:
@@ -53,7 +53,7 @@ def test_an_fsync_that_fails_takes_the_host_out_of_service(tmp_path: Path) -> No
             await host.kv.put("k", 2, timeout=5.0)
         assert isinstance(await host.wait_stopped(), StorageFailed)
 
-    told(tmp_path, scenario)
+    run_with_host(tmp_path, scenario)
 
 
 def test_a_slow_disk_is_slow(tmp_path: Path) -> None:
@@ -65,7 +65,7 @@ def test_a_slow_disk_is_slow(tmp_path: Path) -> None:
         assert (await host_faults.inject_fault(host, {"which": "counters"}))["commits_hurt"] >= 1
         await host_faults.inject_fault(host, {"which": "heal"})
 
-    told(tmp_path, scenario)
+    run_with_host(tmp_path, scenario)
 
 
 def test_the_wall_clock_jumps_and_the_other_one_does_not(tmp_path: Path) -> None:
@@ -77,7 +77,7 @@ def test_the_wall_clock_jumps_and_the_other_one_does_not(tmp_path: Path) -> None
         await host_faults.inject_fault(host, {"which": "heal"})
         assert abs(clock.wall() - time.time()) < 5
 
-    told(tmp_path, scenario)
+    run_with_host(tmp_path, scenario)
 
 
 def test_a_compaction_shortens_the_log(tmp_path: Path) -> None:
@@ -94,14 +94,14 @@ def test_a_compaction_shortens_the_log(tmp_path: Path) -> None:
         assert counters["base"] > base and counters["role"] == "leader"
         assert counters["members"] == [["a", "voter"]] and counters["heard"] == {}
 
-    told(tmp_path, scenario)
+    run_with_host(tmp_path, scenario)
 
 
-def test_an_unknown_hurt_and_a_host_that_was_not_prepared(tmp_path: Path) -> None:
+def test_an_unknown_fault_and_an_unprepared_host_are_refused(tmp_path: Path) -> None:
     async def scenario(host: Host) -> None:
         with pytest.raises(UsageError, match=r"unknown fault .* choose one of"):
             await host_faults.inject_fault(host, {"which": "earthquake"})
         with pytest.raises(UsageError, match="not prepared"):
             await host_faults.inject_fault(host, {"which": "disk-full"})
 
-    told(tmp_path, scenario, prepared=False)
+    run_with_host(tmp_path, scenario, prepared=False)

@@ -25,7 +25,7 @@ KINDS = get_args(Kind)
 Scenario = Callable[[ProxyLinks, ToxiproxyServer], Awaitable[None]]
 
 
-def told(binary: Path, scenario: Scenario) -> None:
+def run_with_links(binary: Path, scenario: Scenario) -> None:
     async def run() -> None:
         async with asyncio.timeout(300), echo() as there, ToxiproxyServer(binary) as server:
             links = ProxyLinks(server, {"a": there, "b": there}, free_ports(2))
@@ -45,7 +45,7 @@ def test_one_proxy_per_ordered_pair(toxiproxy_binary: Path) -> None:
         await links.close()
         assert await server.api.proxies() == {} and server.wanted == {}
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "open"])
@@ -63,11 +63,13 @@ def test_each_condition_comes_and_goes(toxiproxy_binary: Path, kind: str) -> Non
         async with dialled(links.dialled[PAIR]) as (reader, writer):
             assert await say(reader, writer, b"hello") == b"hello"
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 @pytest.mark.parametrize(("kind", "carries"), [("stalled", True), ("black_hole", False)])
-def test_what_was_said_meanwhile(toxiproxy_binary: Path, kind: str, carries: bool) -> None:
+def test_the_condition_decides_whether_data_sent_during_a_fault_arrives(
+    toxiproxy_binary: Path, kind: str, carries: bool
+) -> None:
     """A stall holds it back and delivers it; a black hole loses it, and its connection."""
 
     async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
@@ -83,7 +85,7 @@ def test_what_was_said_meanwhile(toxiproxy_binary: Path, kind: str, carries: boo
             else:
                 assert await rest_of(reader) == b""
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 def test_the_other_direction_goes_on(toxiproxy_binary: Path) -> None:
@@ -92,7 +94,7 @@ def test_the_other_direction_goes_on(toxiproxy_binary: Path) -> None:
             await links.apply({PAIR: Condition("black_hole")})
             assert await say(reader, writer, b"hello") == b"hello"
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 def test_a_client_gets_a_link_of_its_own(toxiproxy_binary: Path) -> None:
@@ -110,7 +112,7 @@ def test_a_client_gets_a_link_of_its_own(toxiproxy_binary: Path) -> None:
                 assert await say(reader, writer, b"hello") == b"hello"
         assert links.pairs == (("a", "b"), ("b", "a"))
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 def test_from_one_condition_to_another(toxiproxy_binary: Path) -> None:
@@ -121,10 +123,10 @@ def test_from_one_condition_to_another(toxiproxy_binary: Path) -> None:
             proxy = await server.api.proxy(proxy_name(pair))
             assert proxy.enabled and proxy.toxics == ()
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
-def test_whoever_is_cancelled_in_the_middle_leaves_no_link_half_way(toxiproxy_binary: Path) -> None:
+def test_a_cancelled_change_leaves_no_link_half_changed(toxiproxy_binary: Path) -> None:
     """A fault that ends while it lets a host back: what heals the links later finds them so."""
 
     async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
@@ -148,7 +150,7 @@ def test_whoever_is_cancelled_in_the_middle_leaves_no_link_half_way(toxiproxy_bi
             await links.heal()
             assert (await server.api.proxy(proxy_name(PAIR))).enabled, f"after {steps} turns"
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 def test_a_server_that_hangs_in_the_middle_is_replaced(toxiproxy_binary: Path) -> None:
@@ -165,7 +167,7 @@ def test_a_server_that_hangs_in_the_middle_is_replaced(toxiproxy_binary: Path) -
         async with dialled(links.dialled[PAIR]) as (reader, writer):
             assert await say(reader, writer, b"hello") == b"hello"
 
-    told(toxiproxy_binary, scenario)
+    run_with_links(toxiproxy_binary, scenario)
 
 
 def test_toxics_under_a_reader_that_stands_still(toxiproxy_binary: Path) -> None:

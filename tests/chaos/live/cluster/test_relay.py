@@ -40,7 +40,7 @@ async def dial(relay: Relay) -> tuple[asyncio.StreamReader, asyncio.StreamWriter
     return await asyncio.open_connection(host, int(port))
 
 
-def test_what_is_said_in_a_cut_waits_for_the_heal() -> None:
+def test_data_sent_in_a_partition_arrives_after_the_heal() -> None:
     async def scene(relay: Relay) -> None:
         reader, writer = await dial(relay)
         writer.write(b"before")
@@ -76,7 +76,7 @@ def test_a_delay_applies_in_both_directions_and_keeps_the_order_and_the_end() ->
     asyncio.run(scenario(scene, delay_s=0.05))
 
 
-def test_who_dials_into_a_cut_is_accepted_and_hears_nothing_until_the_heal() -> None:
+def test_a_connection_in_a_partition_is_accepted_and_silent_until_the_heal() -> None:
     async def scene(relay: Relay) -> None:
         relay.cut()
         reader, writer = await dial(relay)

@@ -55,7 +55,7 @@ def test_an_unknown_name_gets_a_suggestion() -> None:
 
 @pytest.mark.parametrize("hosts", ["abc", "abcde"])
 @pytest.mark.parametrize("name", NAMES)
-def test_it_hurts_shows_and_takes_back(name: str, hosts: str) -> None:
+def test_a_fault_takes_effect_and_is_undone(name: str, hosts: str) -> None:
     for seed in range(8):
         cluster = FakeCluster(hosts)
         shown = lived(name, cluster, seed)
@@ -76,7 +76,7 @@ def test_a_fault_that_does_nothing_does_not_show(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_it_may_be_ended_at_any_moment(name: str) -> None:
+def test_a_fault_can_end_at_any_moment(name: str) -> None:
     for hold_s in (0.0, 0.15, 0.7, 1.3, 3.2):
         cluster = FakeCluster()
         lived(name, cluster, 5, hold_s)
@@ -84,7 +84,7 @@ def test_it_may_be_ended_at_any_moment(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_it_may_be_cancelled_while_it_begins(name: str) -> None:
+def test_a_fault_can_be_cancelled_while_it_begins(name: str) -> None:
     async def scenario(cluster: FakeCluster, turns: int) -> None:
         scene, fault = scene_of(cluster, 2), fault_of(name)()
         task = asyncio.ensure_future(fault.begin(scene))
@@ -101,7 +101,7 @@ def test_it_may_be_cancelled_while_it_begins(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_it_says_what_it_cannot_do_and_is_drawn(name: str) -> None:
+def test_a_fault_has_a_limitation_and_a_picture(name: str) -> None:
     fault = FAULTS[name]
     assert fault.does.endswith(".") and len(fault.cannot) > 20
     for hosts in ("abc", "abcde"):
@@ -138,7 +138,7 @@ def test_a_host_is_emptied_only_when_it_is_no_member() -> None:
 
 
 @pytest.mark.parametrize(("name", "hold_s"), [("flapping", 0.35), ("membership", 1.0)])
-def test_it_shows_in_the_middle_of_its_first_act(name: str, hold_s: float) -> None:
+def test_a_fault_shows_its_effect_during_its_first_action(name: str, hold_s: float) -> None:
     for seed in range(6):
         cluster = FakeCluster()
         shown = lived(name, cluster, seed, hold_s)

@@ -68,7 +68,7 @@ def test_every_pair_heals_and_shows(first: str) -> None:
         assert len(begun) == len(ended) > 0
 
 
-def test_who_stands_still_is_last_to_begin_and_first_to_end() -> None:
+def test_a_pause_begins_last_and_ends_first() -> None:
     for seed in range(5):
         told = phases(ran("pause+isolate", FakeCluster("abcde"), 8.0, seed))
         assert told[0] == ("begin", "isolate") and told[2] == ("end", "pause")

@@ -19,12 +19,12 @@ def test_groups_of_hosts_and_the_links_between_them() -> None:
 
 
 @pytest.mark.parametrize("said", ["a,b", "a / ", "/", "a / a"])
-def test_what_is_no_partition_is_refused(said: str) -> None:
+def test_an_invalid_partition_is_refused(said: str) -> None:
     with pytest.raises(UsageError):
         arguments.groups_of([said])
 
 
-def test_options_are_what_was_said_and_their_command_says_them_again() -> None:
+def test_options_match_the_flags_and_their_replay_command() -> None:
     said = ["run", "--workload", "names", "--nemesis", "pause", "--seconds", "5", "--seed", "9"]
     args = arguments.build().parse_args([*said, "--set", "timeout_s=2.5", "--set", "cluster=x"])
     options = arguments.options_of(args)
@@ -36,7 +36,7 @@ def test_options_are_what_was_said_and_their_command_says_them_again() -> None:
         arguments.options_of(arguments.build().parse_args(["run", "--set", "x"]))
 
 
-def test_the_command_hands_over_to_the_laboratory(
+def test_the_main_command_dispatches_to_chaos(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["quorate", "chaos", "run", "--workload", "nope"])

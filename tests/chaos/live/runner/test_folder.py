@@ -12,15 +12,15 @@ from quorate.chaos.live.runner.folder import RunFolder, running_lab
 from quorate.consistency.check.history import Event
 
 
-def told(type_: str, process: str, time: int, **more: Any) -> dict[str, Any]:
+def history_event(type_: str, process: str, time: int, **more: Any) -> dict[str, Any]:
     return {"type": type_, "process": process, "time": time, **more}
 
 
 def test_events_of_several_hosts_are_put_in_order(tmp_path: Path) -> None:
     folder = RunFolder.make(tmp_path, "register", "halves", 7)
-    folder.event(told("invoke", "a.1/0", 10, f="write", key="x", value=1))
-    folder.event(told("ok", "a.1/0", 30))
-    folder.event(told("invoke", "b.1/0", 20, f="read", key="x"))
+    folder.event(history_event("invoke", "a.1/0", 10, f="write", key="x", value=1))
+    folder.event(history_event("ok", "a.1/0", 30))
+    folder.event(history_event("invoke", "b.1/0", 20, f="read", key="x"))
     history = folder.close()
     assert [(op.process, op.outcome) for op in history.operations] == [
         ("a.1/0", "ok"),
@@ -30,7 +30,7 @@ def test_events_of_several_hosts_are_put_in_order(tmp_path: Path) -> None:
     assert [json.loads(line)["time"] for line in lines] == [10, 20, 30]
     assert history.operations[1].line == 2
     assert (tmp_path / "latest").resolve() == folder.path.resolve()
-    folder.event(told("invoke", "c", 40, f="read"))  # too late, and without harm
+    folder.event(history_event("invoke", "c", 40, f="read"))  # too late, and without harm
 
 
 def test_two_runs_of_one_second_have_two_folders(tmp_path: Path) -> None:
@@ -39,7 +39,7 @@ def test_two_runs_of_one_second_have_two_folders(tmp_path: Path) -> None:
     assert (tmp_path / "latest").resolve() == other.path.resolve()
 
 
-def test_a_running_laboratory_is_found_while_its_process_lives(tmp_path: Path) -> None:
+def test_a_running_cluster_is_found_while_its_process_exists(tmp_path: Path) -> None:
     folder = RunFolder.make(tmp_path, "w", "none", 1)
     assert running_lab(tmp_path) is None
     folder.state({"pid": os.getpid(), "toxiproxy": "127.0.0.1:1"})

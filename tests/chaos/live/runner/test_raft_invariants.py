@@ -28,14 +28,14 @@ def test_two_leaders_of_one_term_are_found_also_when_they_lead_one_after_the_oth
     assert internals.verdict().kinds == {"two-leaders"}
 
 
-def test_what_falls_within_a_life_is_found() -> None:
+def test_a_decrease_within_an_incarnation_is_found() -> None:
     internals = Internals()
     internals.on_status("a", said("follower", 3, 9))
     internals.on_status("a", said("follower", 2, 8))
     assert internals.verdict().kinds == {"term-fell", "commit_index-fell"}
 
 
-def test_what_was_applied_before_it_was_committed_is_found() -> None:
+def test_an_entry_applied_before_its_commit_is_found() -> None:
     internals = Internals()
     internals.on_status("a", said("follower", 3, 9, 10))
     assert internals.verdict().kinds == {"applied-uncommitted"}

@@ -81,7 +81,7 @@ def test_jobs_run_at_the_same_time_and_never_more(tmp_path: Path) -> None:
     assert len(asyncio.run(suite.go())) == 8 and most == 3
 
 
-def test_what_has_held_is_not_run_again_and_what_had_not_is_told(tmp_path: Path) -> None:
+def test_a_resumed_suite_skips_passed_cells_and_reports_earlier_failures(tmp_path: Path) -> None:
     wanted = cells(RunOptions(seed=3, folder=tmp_path), WORKLOADS, NEMESES)
     (halves, _), (pause, broken) = wanted[:2], wanted[2:]
     left_by(halves, "held", "20260101-0")

@@ -68,7 +68,7 @@ def test_the_cache_is_the_users_unless_it_is_named(
     assert cache_folder() == tmp_path / "quorate" / "bin"
 
 
-def test_instructions_say_three_ways() -> None:
+def test_the_instructions_offer_three_installation_methods() -> None:
     text = instructions("no network")
     assert "no network" in text and "go install" in text and "TOXIPROXY_SERVER" in text
 

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.processes
 Scenario = Callable[[ToxiproxyServer, str], Awaitable[None]]
 
 
-def told(binary: Path, scenario: Scenario) -> None:
+def run_with_server(binary: Path, scenario: Scenario) -> None:
     """Run a scenario with a server and a service."""
 
     async def run() -> None:
@@ -51,7 +51,7 @@ def test_proxies_live_and_die(toxiproxy_binary: Path) -> None:
         await api.delete_proxy("a~b")
         assert set(await api.proxies()) == {"c~d"}
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
 def test_toxics_are_added_and_removed(toxiproxy_binary: Path) -> None:
@@ -70,10 +70,10 @@ def test_toxics_are_added_and_removed(toxiproxy_binary: Path) -> None:
         await api.remove_toxic("p", made.name)
         assert (await api.proxy("p")).toxics == ()
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
-def test_what_a_black_hole_does_to_one_direction(toxiproxy_binary: Path) -> None:
+def test_a_black_hole_drops_one_direction(toxiproxy_binary: Path) -> None:
     async def scenario(server: ToxiproxyServer, upstream: str) -> None:
         api = server.api
         proxy = await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
@@ -85,7 +85,7 @@ def test_what_a_black_hole_does_to_one_direction(toxiproxy_binary: Path) -> None
             await api.remove_toxic("p", "timeout_upstream")
             assert await answer == b""  # what was sent is lost, and the connection ends
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
 def test_a_stall_loses_nothing(toxiproxy_binary: Path) -> None:
@@ -100,7 +100,7 @@ def test_a_stall_loses_nothing(toxiproxy_binary: Path) -> None:
             async with asyncio.timeout(SOON_S):
                 assert await reader.readexactly(5) == b"later"
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
 def test_a_limit_ends_the_connection(toxiproxy_binary: Path) -> None:
@@ -112,7 +112,7 @@ def test_a_limit_ends_the_connection(toxiproxy_binary: Path) -> None:
             writer.write(b"12345678")
             assert len(await rest_of(reader)) <= 4
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
 def test_a_refusal_names_the_call(toxiproxy_binary: Path) -> None:
@@ -128,7 +128,7 @@ def test_a_refusal_names_the_call(toxiproxy_binary: Path) -> None:
             await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
         assert caught.value.status == 409
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
 def test_a_hung_server_is_replaced_with_the_same_proxies(toxiproxy_binary: Path) -> None:
@@ -156,10 +156,10 @@ def test_a_hung_server_is_replaced_with_the_same_proxies(toxiproxy_binary: Path)
         async with dialled(made.listen) as (reader, writer):
             assert await say(reader, writer, b"hello") == b"hello"
 
-    told(toxiproxy_binary, scenario)
+    run_with_server(toxiproxy_binary, scenario)
 
 
-def test_it_ends_with_its_scenario_and_twice(toxiproxy_binary: Path) -> None:
+def test_the_server_stops_with_its_scenario_and_can_stop_twice(toxiproxy_binary: Path) -> None:
     async def run() -> int:
         server = ToxiproxyServer(toxiproxy_binary)
         with pytest.raises(ToxiproxyError, match="not started"):

@@ -33,14 +33,14 @@ class Service:
             self.done[order] += 1
 
 
-class World:
+class ExternalSystems:
     """Everything outside the cluster."""
 
     def reset(self, bug):
         self.bug, self.mail, self.courier, self.unknown_orders = bug, Service(), Service(), []
 
 
-world = World()
+world = ExternalSystems()
 
 
 class Invoices(quorate.Agent):
