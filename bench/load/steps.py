@@ -24,9 +24,7 @@ async def whole_runs(
     seconds: float,
     clock_ns: Callable[[], int] = time.perf_counter_ns,
 ) -> Load:
-    """Have each caller await `run(caller)` at least once, and repeat until `seconds` have
-    passed.
-    """
+    """Have each caller await `run(caller)` at least once, and until `seconds` have passed."""
     began = clock_ns()
     samples: list[int] = []
 

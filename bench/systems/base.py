@@ -56,9 +56,7 @@ class System(Processes):
     outside: ClassVar[bool] = False
     """Whether the load comes from a separate client process instead of the hosts."""
     marks: ClassVar[dict[str, str]] = {}
-    """Labels for the "put" and "get" results, where the guarantee is weaker than in other
-    systems.
-    """
+    """Labels for the "put" and "get" results whose guarantee is weaker than elsewhere."""
 
     @classmethod
     @abstractmethod

@@ -83,9 +83,7 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
     # --- use --------------------------------------------------------------------------------------
 
     async def use(self, command: Command) -> dict[str, Any]:
-        """Run `op` over `count` items, in bursts if `in_flight` is 0 and otherwise in a closed
-        loop.
-        """
+        """Run `op` over `count` items in a closed loop, or in bursts if `in_flight` is 0."""
         count: int = command["count"]
         window = {"warmup_s": command["warmup_s"], "seconds": command["seconds"]}
         call = self._using(command["op"], count, os.urandom(command["value_bytes"]))

@@ -88,9 +88,7 @@ class ProbeCommands(StoreCommands):
     # --- network partition ------------------------------------------------------------------------
 
     async def trials(self, command: Command) -> dict[str, Any]:
-        """Make `per_s` calls per second at every level concurrently, with deadlines of
-        `within_s`.
-        """
+        """Make `per_s` calls per second at all levels at once, with deadlines of `within_s`."""
         await self.open_session()
         within_s: float = command["within_s"]
         bound = quorate.bounded(ms=command["bound_ms"])

@@ -69,9 +69,7 @@ class ThrowsItsJournalAway(VirtualFolder):
 
 
 class UnboundedCommit(Journal):
-    """S7: the stored commit index can be ahead of the entries, and is trusted beyond the log's
-    end.
-    """
+    """S7: the stored commit index can be beyond the log's end, and is trusted."""
 
     def _stored_commit(self) -> int:
         return self._commit
@@ -100,9 +98,7 @@ class CallbackError(Exception):
 
 
 class RaisingState(MachineState):
-    """S5: every fiftieth entry raises an exception after it is applied, but before it is
-    counted.
-    """
+    """S5: every fiftieth entry raises after it is applied, but before it is counted."""
 
     def apply(self, index: int, term: int, batches: list[bytes]) -> Results:
         results = super().apply(index, term, batches)

@@ -27,9 +27,7 @@ def margin(width: int) -> int:
 
 
 def pace_chart(pace: Pace, faults: Sequence[Fault], width: int) -> Markup:
-    """Draw acknowledged calls stacked by operation, with refused and unknown ones below the
-    axis.
-    """
+    """Stack acknowledged calls by operation, with refused and unknown ones below the axis."""
     canvas = Canvas(width, pace.grid.end_s, margin(width))
     top, base = 8.0, 8.0 + UP
     marks = units.ticks(max(pace.total_per_s(), default=0.0), 4)

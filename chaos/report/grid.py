@@ -29,9 +29,7 @@ class Grid:
         return min((bucket + 1) * self.width_s, max(self.end_s, self.width_s * 0.01))
 
     def lasts(self, bucket: int) -> float:
-        """Return a bucket's length, but at least half the width, so that the last rate is
-        stable.
-        """
+        """Return a bucket's length, but at least half the width, for a stable last rate."""
         return max(self.stop(bucket) - self.begin(bucket), self.width_s / 2)
 
 

@@ -74,9 +74,7 @@ def _pin(x: float, y: float, number: int) -> Markup:
 def window_chart(
     window: Window, faults: Sequence[Fault], marked: Sequence[Marked], width: int
 ) -> Markup:
-    """Draw individual calls as bars: solid if acknowledged, hollow if refused, dashed if
-    unknown.
-    """
+    """Draw calls as bars: solid if acknowledged, hollow if refused, dashed if unknown."""
     canvas = Canvas(width, window.end, _left(width), window.begin)
     names = sorted({call.worker for call in window.calls}, key=natural)
     tops = {name: 16.0 + DETAIL * place for place, name in enumerate(names)}

@@ -119,9 +119,7 @@ class Subject:
         """
 
     def on_new_group(self) -> None:
-        """Handle a recovery or restore that replaces the Raft group, while all hosts are
-        stopped.
-        """
+        """Handle a recovery or restore that replaces the Raft group. All hosts are stopped."""
 
     def begin(self) -> None:
         """Set up shared state. Called after the first election and before the first fault."""

@@ -169,9 +169,7 @@ class VirtualRun(RunningCluster):
             super().end()
 
     def around(self, test: Test, classes: list[Any]) -> Test:
-        """Wrap an `async def` test so that it runs in virtual time, in one step of the real
-        loop.
-        """
+        """Make an `async def` test run in virtual time, in one step of the real loop."""
 
         async def scenario(*args: Any, **kwargs: Any) -> None:
             __tracebackhide__ = True

@@ -44,9 +44,7 @@ class Teller(Agent):
         return int(await self.state.get("total", default=0))
 
     async def act(self) -> int:
-        """Make a few effects without rechecking the token, so the resource must refuse late
-        ones.
-        """
+        """Make effects without rechecking the token, so the resource must refuse late ones."""
         token, client = self.fence.token, here("act")
         for _ in range(ACTS):
             async with client.op("effect", self.name, token) as op:

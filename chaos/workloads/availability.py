@@ -70,9 +70,7 @@ class AvailabilityWorkload(Workload):
 
 
 def check_deadlines(history: History, longest_s: float) -> Verdict:
-    """Check that calls ended within `longest_s`, excluding pauses, and that final calls
-    succeeded.
-    """
+    """Check that calls took at most `longest_s`, less pauses, and that final ones succeeded."""
     beats: dict[str, list[float]] = {}
     for op in history.operations:
         for time in (op.start, op.end):

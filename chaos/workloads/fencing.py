@@ -15,9 +15,7 @@ from quorate.consistency.check.verdict import Verdict, evaluated
 
 
 def check_fencing(history: History) -> Verdict:
-    """Check the `effect` operations, whose value is the token and whose witness is (0,
-    position).
-    """
+    """Check each `effect`, whose value is the token and whose witness is (0, position)."""
     effects = part(history, lambda op: op.f == "effect")
     found = locks.check(effects)
     anomalies = [anomaly for anomaly in found.anomalies if anomaly.kind != "phantom-token"]

@@ -277,9 +277,7 @@ class Conversation:
         self.entries.append(entry)
 
     def has(self, draft: Event) -> bool:
-        """Return whether a draft is redundant, because it or its completed answer is already
-        here.
-        """
+        """Return whether a draft or its completed answer is already here."""
         new = entry_of(draft, 0)
         return any(
             one.event == new.event or (place not in self._unfinished and one.calls >= new.calls)
@@ -307,9 +305,7 @@ class Conversation:
     # --- the model's context ----------------------------------------------------------------------
 
     def window(self) -> tuple[int, str]:
-        """Return the index of the first entry in the context, and the summary of earlier
-        entries.
-        """
+        """Return the index of the context's first entry, and the summary of earlier ones."""
         note = next((one.event for one in reversed(self.entries) if "note" in one.event), None)
         return (0, "") if note is None else (note["covers"], note["summary"])
 

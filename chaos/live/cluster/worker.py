@@ -143,9 +143,7 @@ class LabWorker:
     # --- commands ---------------------------------------------------------------------------------
 
     async def ready(self, command: Command) -> Answer:
-        """Wait until the host can serve requests, including agent calls if the workload has
-        agents.
-        """
+        """Wait until the host serves requests, and agent calls if the workload has agents."""
         within_s = float(command.get("within_s", 10.0))
         async with asyncio.timeout(within_s + 1):
             await self._host.ready(within_s)

@@ -79,9 +79,7 @@ def places(hosts: Sequence[str]) -> dict[str, tuple[float, float]]:
 
 
 def _arrow(start: tuple[float, float], end: tuple[float, float], kind: Kind) -> str:
-    """Draw an arrow between two circles, slightly to the right of the line between their
-    centres.
-    """
+    """Draw an arrow between two circles, slightly right of the line between their centres."""
     dx, dy = end[0] - start[0], end[1] - start[1]
     length = math.hypot(dx, dy) or 1.0
     ux, uy = dx / length, dy / length

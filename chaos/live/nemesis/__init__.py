@@ -1,3 +1,1 @@
-"""The nemesis of chaos tests: schedules faults, injects them, and checks that they had an
-effect.
-"""
+"""The nemesis: schedules faults, injects them, and checks that they had an effect."""

@@ -76,9 +76,7 @@ def _place(op: Op, history: History) -> tuple[int, int]:
 
 
 def out_of_order(history: History) -> list[str]:
-    """Check that the log respects real time: a call follows all calls that ended before it
-    began.
-    """
+    """Check that in the log, a call follows all calls that ended before it began."""
     done = [op for op in history.ops if op.outcome == "ok" and op.swapped]
     by_end = sorted(done, key=lambda op: (op.returned, op.id))
     found: list[str] = []

@@ -27,9 +27,7 @@ NAMES = ("l0", "l1")
 TTLS_S = (None, 0.8, 2.0)
 """None selects the host's session lease."""
 STOPPED_WITHIN_S = 0.05
-"""After a paused process resumes, a holder that lost its lock must be cancelled within this
-time.
-"""
+"""After a pause, a holder that lost its lock must be cancelled within this time."""
 
 
 @dataclass(slots=True, eq=False)

@@ -33,9 +33,7 @@ _COPY = Path("snapshot")
 
 @dataclass(slots=True)
 class SnapshotDisk:
-    """What survives a crash: complete snapshots, the partial, and the state generations made of
-    them.
-    """
+    """What survives a crash: complete and partial snapshots, and their state generations."""
 
     complete: dict[str, tuple[Manifest, bytes]] = field(
         default_factory=dict[str, tuple[Manifest, bytes]]

@@ -134,9 +134,7 @@ def _owners(watch: Watch, store: str, key: str) -> list[Place]:
 
 
 Shape = Callable[[Watch, Place, list[Made]], tuple[list[tuple[str, Any]], Any]]
-"""Given a host and a key's updates, returns each update's (operation, value) and the host's
-value.
-"""
+"""Maps a host and a key's updates to each update's (operation, value) and the host's value."""
 
 
 def _one_key(watch: Watch, record: Record, store: str, key: str, shape: Shape) -> list[str]:

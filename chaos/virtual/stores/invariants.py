@@ -179,9 +179,7 @@ class Watch:
         return set(self.known[host_id].held) if host_id in self.known else set()
 
     def on_wiped(self, host: Place, held: set[Dot] | None = None) -> None:
-        """Excuse the loss of updates that were only on this disk, unless its older copy `held`
-        them.
-        """
+        """Excuse the loss of updates only on this disk, unless its older copy `held` them."""
         lost = self.held_by(host.id)
         self.known[host.id] = Known(held=held or set())
         if held is None:
@@ -207,9 +205,7 @@ class Watch:
         self._reported.setdefault(host_id, []).append(conflict)
 
     def _holds(self, host: Place, made: Made) -> bool:
-        """Return whether the host's disk has this acknowledged update, even if the host is
-        stopped.
-        """
+        """Return whether this acknowledged update is on a host's disk, running or not."""
         if not host.lives:
             return made.dot in self.known[host.id].held
         return self._has(host, made)
