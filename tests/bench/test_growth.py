@@ -140,7 +140,7 @@ def test_tiny_groups_answer_all_of_growth_and_sizes_and_leave_nothing(tmp_path: 
         (thing.name, op, 20) for thing in growth.THINGS for op, _ in thing.uses
     ]
     assert [(row["voters"], row["learners"]) for row in grew["hosts"]] == [(1, 1)]
-    assert {row["op"] for row in sized["rows"]} == {op for op, _ in sizes.OPS}
+    assert {row["op"] for row in sized["rows"]} == set(sizes.OPS)
     text = "\n".join(lines_of({"growth": grew, "sizes": sized}, {}))
     assert "1 voters, 1 learners" in text
     assert list(tmp_path.iterdir()) == []
