@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
+from quorate.chaos.mutants.agents import expire_without_a_majority
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.patches import Change
 from quorate.core.group.group import Group
@@ -20,12 +20,6 @@ def _do_nothing(*_: object, **_options: object) -> None:
 
 def _confirm_after_apply(group: Group, done: Callable[[bool], None]) -> None:
     group.read_index(lambda index, _: done(index is not None))
-
-
-def _expire_unconfirmed(keeper: Any) -> None:
-    keeper._timer = None
-    if keeper._active_term and not keeper._stopped:
-        keeper._expire(keeper._active_term, keeper._timer_at, True)
 
 
 def _mutant(name: str, fault: str, *changes: Change, leader_is_faulty: bool = True) -> Mutant:
@@ -45,6 +39,6 @@ MUTANTS: tuple[Mutant, ...] = (
         _NO_HANDOVER,  # a handover would end the wait before any lease expires
         (Group, "confirm_leadership", _confirm_after_apply),
         (LeaseClock, "postpone", _do_nothing),
-        (LeaseKeeper, "_on_timer", _expire_unconfirmed),
+        (LeaseKeeper, "_on_timer", expire_without_a_majority),
     ),
 )

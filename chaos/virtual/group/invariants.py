@@ -170,7 +170,7 @@ class Watch:
 
     # --- polling ----------------------------------------------------------------------------------
 
-    def look(self, now: float, host: str, driver: RaftDriver, cache_max: int) -> None:
+    def check(self, now: float, host: str, driver: RaftDriver, cache_max: int) -> None:
         """Check one running host. Called periodically."""
         engine, journal = driver.engine, driver.journal
         outbox = len(engine.outbox.queue)
@@ -194,7 +194,7 @@ class Watch:
                 self.find(f"{host} looped {driver.turns - turns} times in {now - since:.1f} s")
             self._turns[host] = (now, driver.turns)
 
-    def look_at_leader(self, leader: RaftDriver, followers: Mapping[str, RaftDriver]) -> None:
+    def check_leader(self, leader: RaftDriver, followers: Mapping[str, RaftDriver]) -> None:
         """Check that followers have the entries that the current leader counts on.
 
         A follower whose disk was replaced is exempt until the leader has heard from it.
@@ -215,7 +215,7 @@ class Watch:
                     f"{follower.journal.base_index}..{follower.journal.last_index}"
                 )
 
-    def look_at_commit(self, leader: RaftDriver, drivers: Mapping[str, RaftDriver]) -> None:
+    def check_commit(self, leader: RaftDriver, drivers: Mapping[str, RaftDriver]) -> None:
         """Check that committed entries are on a majority of disks, unless a disk has been lost.
 
         A stopped host is assumed to have them.

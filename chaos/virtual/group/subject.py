@@ -99,16 +99,16 @@ class GroupSubject(Subject):
                     # An entry stays in the cache until it is on disk, whatever its size.
                     unsynced_bytes = sum(len(op.value or "") for op in self.callers.huge)
                     cache_max = self._raft["cache_bytes_max"] + unsynced_bytes
-                    self.watch.look(self.world.now, machine.id, host.driver, cache_max)
+                    self.watch.check(self.world.now, machine.id, host.driver, cache_max)
         leaders = [driver for driver in drivers.values() if driver.engine.is_leader]
         newest = max((driver.engine.term for driver in drivers.values()), default=0)
         for leader in leaders:
             if leader.engine.term == newest:
-                self.watch.look_at_leader(leader, drivers)
-                self.watch.look_at_commit(leader, drivers)
-        self._look_at_links()
+                self.watch.check_leader(leader, drivers)
+                self.watch.check_commit(leader, drivers)
+        self._check_links()
 
-    def _look_at_links(self) -> None:
+    def _check_links(self) -> None:
         """Check that no link stalls with queued bytes, and that none is flooded."""
         now, network = self.world.now, self.world.network
         stalled = network.idle_too_long()
