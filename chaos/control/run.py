@@ -9,31 +9,29 @@ import argparse
 import asyncio
 import sys
 from collections.abc import Mapping
-from functools import partial
 from typing import Any
 
-from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.runner import runner
 from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet
-from quorate.chaos.patches import changed
 
 WORKLOAD = "quorate.chaos.control.register:ControlRegister"
-WORKER = "quorate.chaos.control.worker"
 
 
-class ControlCluster(LabCluster):
-    """A cluster of plain PySyncObj nodes. `control` holds their extra settings."""
+class ControlRun(runner.Run):
+    """A chaos test whose hosts are plain PySyncObj."""
 
-    def __init__(self, *arguments: Any, control: Mapping[str, Any], **options: Any) -> None:
-        super().__init__(*arguments, module=WORKER, **options)
-        self._settings.update(control)
+    module = "quorate.chaos.control.worker"
 
 
 async def run(options: RunOptions, control: Mapping[str, Any], echo: Echo = quiet) -> RunResult:
     """Run one test against plain PySyncObj. `control` holds keywords for `ControlHost`."""
-    with changed([(runner, "LabCluster", partial(ControlCluster, control=control))]):
-        return await runner.run(options, echo)
+    test = ControlRun(options, echo)
+    test.host_settings = dict.fromkeys(options.host_ids, control)
+    result = await test.go()
+    if result.interrupted:
+        raise asyncio.CancelledError
+    return result
 
 
 def main(arguments: list[str] | None = None) -> int:

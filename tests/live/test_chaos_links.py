@@ -10,11 +10,13 @@ from typing import Any
 
 import pytest
 
+from quorate.chaos.control import run as control
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import Pace, plan_of
 from quorate.chaos.live.nemesis.validate import reasons_against
+from quorate.chaos.live.runner.options import RunOptions
 from tests.chaos_server import toxiproxy_binary
 
 pytestmark = pytest.mark.processes
@@ -136,3 +138,16 @@ def test_faults_from_inside_show_and_heal(
         assert counters[leader]["members"] == [[host, "voter"] for host in cluster.hosts]
 
     run_with_cluster(tmp_path, scenario)
+
+
+def test_the_control_runs_on_plain_pysyncobj(tmp_path: Path, toxiproxy_binary: Path) -> None:
+    options = RunOptions(
+        workload=control.WORKLOAD,
+        nemesis="none",
+        seconds=1,
+        calm_s=1,
+        folder=tmp_path,
+        report=False,
+    )
+    result = asyncio.run(control.run(options, {"reads_here": True}))
+    assert result.operations > 0, result.notes
