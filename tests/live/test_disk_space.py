@@ -13,7 +13,7 @@ from quorate.core.errors import Stopped, StorageFull, Timeout
 from quorate.core.storage import copier, rewrite
 from quorate.hosts.datadir import compaction, free_pages, usage
 from tests.hosts.admin.served import run
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.processes

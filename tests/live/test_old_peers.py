@@ -12,7 +12,7 @@ from quorate.chaos.process.environment import child_environment
 from quorate.core import old_releases
 from quorate.core.old_releases import Unsupported
 from quorate.core.wire.ports import free_addresses
-from tests.hosts.client.world import PATIENT, hosts, scenario, until
+from tests.hosts.client.cluster_support import PATIENT, hosts, scenario, until
 from tests.live import release_peer
 from tests.live.releases import COMMAND_VERSIONS, source_tree
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.chaos.live.cluster.links import Condition
 from tests.browser import chromium, window
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 from tests.live.dashboard_shop import AGAIN, ODD, TOKENS, shop
 from tests.live.support import PHONE, Reader
 

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from tests.browser import chromium, window
-from tests.hosts.client.world import PATIENT
+from tests.hosts.client.cluster_support import PATIENT
 from tests.live.dashboard_shop import AGAIN, ODD, TOKENS, Shop
 from tests.live.support import PHONE, Reader
 

@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.key_value import QuorateStore
 from tests.hosts.adapters import contracts
-from tests.hosts.client.world import scenario
+from tests.hosts.client.cluster_support import scenario
 from tests.live.three_hosts import ThreeHosts
 
 pytestmark = pytest.mark.processes

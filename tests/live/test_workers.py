@@ -14,7 +14,16 @@ from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.jobs import Jobs
-from tests.hosts.client.world import PATIENT, Line, connected, hosts, ports, scenario, served, until
+from tests.hosts.client.cluster_support import (
+    PATIENT,
+    Line,
+    connected,
+    hosts,
+    ports,
+    scenario,
+    served,
+    until,
+)
 
 pytestmark = pytest.mark.processes
 

@@ -7,7 +7,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.state import redo
 from tests.chaos.virtual.owners import stall_replication
-from tests.hosts.agents.state.world import Place
+from tests.hosts.agents.state.state_cluster import Place
 from tests.scenarios import FAST, run_scenario
 
 LATER = bytes(5000)

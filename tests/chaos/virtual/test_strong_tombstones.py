@@ -10,7 +10,7 @@ from quorate.consistency.store import tombstones
 from quorate.consistency.store.tombstones import TombstoneCollector
 from tests.chaos.virtual.owners import block
 from tests.consistency.store.sides import rejoin
-from tests.hosts.agents.state.world import Place
+from tests.hosts.agents.state.state_cluster import Place
 from tests.scenarios import FAST, run_scenario
 
 KEYS = [f"order/{number}" for number in range(12)]

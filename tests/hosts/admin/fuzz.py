@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 
 from quorate.hosts.admin.server import OPERATIONS
 from tests.hosts.admin.support import furnish
-from tests.hosts.client.world import hosts
+from tests.hosts.client.cluster_support import hosts
 
 SCHEMATHESIS = (sys.executable, "-m", "uv", "tool", "run", "-q", "schemathesis==4.32.5")
 SETTINGS = """

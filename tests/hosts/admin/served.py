@@ -18,7 +18,7 @@ import pytest
 from quorate import Host
 from quorate.hosts import admin
 from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE, admin_address
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
 SETTINGS = {**FAST, "admin": "127.0.0.1:0", "listen": "127.0.0.1:0", "timeout_s": 60}

@@ -11,7 +11,7 @@ import aiohttp
 
 import quorate
 from quorate.hosts.cli.main import main
-from tests.hosts.client.world import Shop
+from tests.hosts.client.cluster_support import Shop
 
 
 async def command(address, line):

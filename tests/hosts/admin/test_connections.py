@@ -18,7 +18,7 @@ from tests.hosts.admin.served import (
     served,
     spy,
 )
-from tests.hosts.client.world import scenario, until
+from tests.hosts.client.cluster_support import scenario, until
 
 pytestmark = pytest.mark.sockets
 

@@ -10,8 +10,8 @@ import pytest
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from quorate.hosts.topics import rows
+from tests.hosts.client.cluster_support import hosts, ports, scenario, until
 from tests.hosts.client.support import dead, open_claims, publish, watch
-from tests.hosts.client.world import hosts, ports, scenario, until
 
 pytestmark = pytest.mark.sockets
 

@@ -19,7 +19,7 @@ from tests.hosts.admin.served import (
     served,
 )
 from tests.hosts.admin.support import furnish
-from tests.hosts.client.world import Shop, hosts, scenario
+from tests.hosts.client.cluster_support import Shop, hosts, scenario
 
 pytestmark = pytest.mark.sockets
 

@@ -11,7 +11,7 @@ import pytest
 from quorate import Cancelled, Cluster, Host
 from quorate.hosts.cli.main import main
 from tests.hosts.admin.request_ids_support import CHANGES, Till
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 
 pytestmark = pytest.mark.sockets
 

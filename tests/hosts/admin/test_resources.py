@@ -16,7 +16,7 @@ from tests.hosts.admin.served import (
     served,
     spy,
 )
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 
 pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 

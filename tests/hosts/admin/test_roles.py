@@ -17,7 +17,7 @@ from tests.hosts.admin.served import (
     served,
     spy,
 )
-from tests.hosts.client.world import PATIENT, Shop, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, Shop, hosts, ports, scenario
 
 pytestmark = pytest.mark.sockets
 

@@ -15,7 +15,7 @@ import pytest
 from tests.hosts.admin.served import patch_global
 from tests.hosts.admin.support import take
 from tests.hosts.cli.support import Shell
-from tests.hosts.client.world import hosts, scenario, until
+from tests.hosts.client.cluster_support import hosts, scenario, until
 
 pytestmark = pytest.mark.sockets
 

@@ -6,7 +6,7 @@ import aiohttp
 import pytest
 
 import quorate
-from tests.hosts.client.world import PATIENT, until
+from tests.hosts.client.cluster_support import PATIENT, until
 from tests.hosts.tracing.conftest import nothing_travels, spans, started  # noqa: F401  # fixtures
 from tests.hosts.tracing.witness import HEADERS, NOTHING, ORDER, TRACE, Witness, an_order, had
 from tests.scenarios import FAST, run_real

@@ -12,7 +12,7 @@ import sys
 import time
 
 from quorate import Cluster
-from tests.hosts.agents.state.world import Agent, Place, end_lease, until
+from tests.hosts.agents.state.state_cluster import Agent, Place, end_lease, until
 
 
 async def measure(agents: int, keys: int) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate import Cluster
-from tests.hosts.agents.state.world import Agent, Place, until
+from tests.hosts.agents.state.state_cluster import Agent, Place, until
 
 AT_ONCE = 500
 SECONDS = 3.0

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 
 TOKENS = {role: f"the-long-token-for-{role}" for role in ("read", "operate")}
 

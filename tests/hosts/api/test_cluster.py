@@ -9,7 +9,7 @@ import pytest
 import quorate
 from tests.hosts.admin.served import added, served
 from tests.hosts.cli.support import Capture, Shell, in_shell
-from tests.hosts.client.world import PATIENT, scenario
+from tests.hosts.client.cluster_support import PATIENT, scenario
 
 
 @scenario

@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate import Host
 from tests.hosts.cli.support import Capture, Shell, in_shell
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 
 
 @scenario

@@ -14,7 +14,7 @@ from quorate.hosts.client.dial import process_name
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.health import client_registry, queues
 from tests.hosts.admin.support import command
-from tests.hosts.client.world import AGAIN, PATIENT, hosts, scenario
+from tests.hosts.client.cluster_support import AGAIN, PATIENT, hosts, scenario
 
 CALM = {"heartbeat_s": 0.3, "election_min_s": 2, "election_max_s": 3}
 

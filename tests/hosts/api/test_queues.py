@@ -9,7 +9,7 @@ import pytest
 import quorate
 from tests.hosts.admin.served import run
 from tests.hosts.admin.support import command
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 
 TOKENS = {role: f"the-long-token-for-{role}" for role in ("read", "operate")}
 WRITES = {

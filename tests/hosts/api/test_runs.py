@@ -10,7 +10,7 @@ import quorate
 from quorate import Host
 from tests.hosts.agents.runs.orders import Orders
 from tests.hosts.cli.support import Capture, Shell, in_shell
-from tests.hosts.client.world import PATIENT
+from tests.hosts.client.cluster_support import PATIENT
 
 
 class Gate(quorate.Agent):

@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate.core.group.group import Group
 from quorate.core.machine.machine import Machine
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
 SETTINGS = {**FAST, "timeout_s": 30, "stop_timeout_s": 1, "drain_timeout_s": 0.5}

@@ -10,7 +10,7 @@ from quorate.core.raft.leader import Leadership
 from quorate.core.raft.members import Configuration, Member
 from quorate.hosts.backup import recover
 from quorate.hosts.backup.restore import write_log
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
 SETTINGS = {**FAST, "timeout_s": 30, "stop_timeout_s": 1, "drain_timeout_s": 0.5}

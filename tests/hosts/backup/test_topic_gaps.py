@@ -3,7 +3,7 @@
 import quorate
 from quorate.core.machine.machine import Machine
 from quorate.hosts.topics import unsequenced
-from tests.hosts.client.world import until
+from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
 SETTINGS = {**FAST, "timeout_s": 30, "stop_timeout_s": 1, "drain_timeout_s": 0.5}

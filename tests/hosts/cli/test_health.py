@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from tests.hosts.cli.support import Shell
-from tests.hosts.client.world import PATIENT, hosts, scenario
+from tests.hosts.client.cluster_support import PATIENT, hosts, scenario
 
 pytestmark = pytest.mark.processes
 

@@ -19,7 +19,7 @@ from tests.hosts.admin.served import (
     served,
     spy,
 )
-from tests.hosts.client.world import scenario
+from tests.hosts.client.cluster_support import scenario
 
 pytestmark = pytest.mark.processes
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from itertools import count
 
 import quorate
-from tests.hosts.client.world import Item, Shop, signs, until
+from tests.hosts.client.cluster_support import Item, Shop, signs, until
 
 
 class Slow(quorate.Agent):

@@ -7,7 +7,7 @@ import quorate
 import quorate.sync
 from quorate.core.wire.ports import free_addresses
 from quorate.hosts.topics import attempts, rows
-from tests.hosts.client.world import AGAIN
+from tests.hosts.client.cluster_support import AGAIN
 from tests.scenarios import FAST
 
 

@@ -11,7 +11,7 @@ import quorate.sync
 from quorate.hosts.agents.api import listing
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
-from tests.hosts.client.world import PATIENT, Item, Shop, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, Item, Shop, hosts, ports, scenario
 
 pytestmark = pytest.mark.processes
 

@@ -6,7 +6,7 @@ import quorate
 from quorate.core.group import rpc
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.admin.rpc import connection, group
-from tests.hosts.client.world import connected, hosts, scenario
+from tests.hosts.client.cluster_support import connected, hosts, scenario
 
 pytestmark = pytest.mark.processes
 

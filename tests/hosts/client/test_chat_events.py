@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate import ai
 from tests.hosts.ai.models import PARROT, pay
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 
 pytestmark = pytest.mark.processes
 

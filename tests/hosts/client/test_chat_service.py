@@ -12,7 +12,7 @@ import pytest
 import quorate
 import quorate.ai
 from quorate.chaos.process.environment import child_environment
-from tests.hosts.client.world import AGAIN, PATIENT, hosts, ports, scenario
+from tests.hosts.client.cluster_support import AGAIN, PATIENT, hosts, ports, scenario
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes

@@ -13,8 +13,7 @@ import quorate.sync
 from quorate import Retry
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.remote_groups import ConsumerGroupId
-from tests.hosts.client.support import dead, open_claims, publish, site_of, watch
-from tests.hosts.client.world import (
+from tests.hosts.client.cluster_support import (
     PATIENT,
     Item,
     Line,
@@ -25,6 +24,7 @@ from tests.hosts.client.world import (
     served,
     until,
 )
+from tests.hosts.client.support import dead, open_claims, publish, site_of, watch
 
 pytestmark = pytest.mark.processes
 

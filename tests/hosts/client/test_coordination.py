@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate import Client
-from tests.hosts.client.world import SoldOut, connected, scenario
+from tests.hosts.client.cluster_support import SoldOut, connected, scenario
 
 pytestmark = pytest.mark.processes
 

@@ -10,7 +10,7 @@ from quorate.hosts.admin.rpc import agents as served
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario, until
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until
 
 pytestmark = pytest.mark.processes
 

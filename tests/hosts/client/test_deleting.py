@@ -13,7 +13,7 @@ from quorate.hosts.cli.main import main
 from quorate.hosts.client.consumer_groups import RemoteShare
 from tests import churn
 from tests.hosts.agents.runs.support import Echo
-from tests.hosts.client.world import connected, scenario
+from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes
 

@@ -5,7 +5,7 @@ import pytest
 import quorate
 from quorate.core.group.request_tracker import RequestTracker
 from quorate.hosts.admin.rpc import connection
-from tests.hosts.client.world import Shop, connected, scenario, until
+from tests.hosts.client.cluster_support import Shop, connected, scenario, until
 
 pytestmark = pytest.mark.processes
 

@@ -19,7 +19,7 @@ from quorate.hosts.client import frames
 from quorate.hosts.client.host_only import REFUSED
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.model.envelope import encode_call
-from tests.hosts.client.world import PATIENT, connected, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, connected, hosts, ports, scenario
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -30,7 +30,7 @@ MESSAGE = (
     "note",
     encode_call((1,), {}, ""),
     {"timeout": 1},
-    ("tests.hosts.client.world:Shop", {}),
+    ("tests.hosts.client.cluster_support:Shop", {}),
 )
 GOOD = [
     ("group.propose", (commands.txn([], [commands.put("k", b"\1")]),)),
@@ -143,7 +143,7 @@ async def test_host_only_features_are_refused_with_an_explanation() -> None:
         with pytest.raises(quorate.UsageError, match="for hosts"):
             await client._parts.transport.propose(commands.close_session(), 1, None)
         with pytest.raises(quorate.UnknownClass):
-            await client.agents.get("tests.hosts.client.world:Other", "x").note()
+            await client.agents.get("tests.hosts.client.cluster_support:Other", "x").note()
         for act in (
             client.agents.count,
             lambda: client.store("s").local,

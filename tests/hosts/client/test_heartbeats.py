@@ -22,7 +22,7 @@ from quorate.hosts.client.connection import IDLE_PULSE_S, PULSE_S, Link
 from quorate.hosts.client.dial import Address, Connection, Dialler
 from quorate.hosts.client.values import pack
 from tests.core.group.virtual import run_virtual
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario, until
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until
 
 pytestmark = pytest.mark.processes
 

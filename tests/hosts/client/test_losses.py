@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.hosts.admin.rpc import endpoint
-from tests.hosts.client.world import (
+from tests.hosts.client.cluster_support import (
     AGAIN,
     PATIENT,
     Item,

@@ -6,7 +6,7 @@ import pytest
 
 from quorate import SessionLost
 from quorate.consistency.store.tokens import Past
-from tests.hosts.client.world import connected, scenario
+from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes
 

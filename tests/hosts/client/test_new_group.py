@@ -11,8 +11,8 @@ from quorate import Compacted, LockLost, StaleReplica
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client.connection import Link
 from quorate.hosts.client.dial import Dialler
+from tests.hosts.client.cluster_support import PATIENT, scenario, until
 from tests.hosts.client.support import site_of
-from tests.hosts.client.world import PATIENT, scenario, until
 
 pytestmark = pytest.mark.processes
 

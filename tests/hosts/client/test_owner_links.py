@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import quorate
-from tests.hosts.client.world import Shop, connected, scenario, signs
+from tests.hosts.client.cluster_support import Shop, connected, scenario, signs
 
 pytestmark = pytest.mark.processes
 

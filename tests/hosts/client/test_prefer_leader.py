@@ -10,8 +10,8 @@ import quorate
 from quorate.core import codec
 from quorate.hosts.admin.rpc import connection, endpoint, group
 from quorate.hosts.client import connection as link
+from tests.hosts.client.cluster_support import PATIENT, Line, Shop, hosts, scenario, signs, until
 from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
-from tests.hosts.client.world import PATIENT, Line, Shop, hosts, scenario, signs, until
 
 pytestmark = pytest.mark.processes
 

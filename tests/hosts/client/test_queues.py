@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from tests.hosts.client.world import connected, scenario
+from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes
 

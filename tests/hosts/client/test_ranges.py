@@ -13,7 +13,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.reads import GET_KEYS_MAX
 from tests.hosts.cli.support import Capture, Shell, in_shell
-from tests.hosts.client.world import Item, connected, scenario
+from tests.hosts.client.cluster_support import Item, connected, scenario
 from tests.scenarios import FAST
 
 pytestmark = pytest.mark.processes

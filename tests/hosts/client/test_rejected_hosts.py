@@ -12,7 +12,7 @@ import quorate
 import quorate.sync
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.client import rejected_hosts
-from tests.hosts.client.world import PATIENT, hosts, ports, scenario, served, until
+from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, served, until
 
 pytestmark = pytest.mark.processes
 

@@ -16,8 +16,7 @@ from quorate.hosts.client import frames
 from quorate.hosts.client.dial import Dialler, usable_peers
 from quorate.hosts.membership.client_redirect import admin_address
 from tests.hosts.admin.served import patch_global
-from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
-from tests.hosts.client.world import (
+from tests.hosts.client.cluster_support import (
     PATIENT,
     Item,
     Line,
@@ -29,6 +28,7 @@ from tests.hosts.client.world import (
     signs,
     until,
 )
+from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
 
 pytestmark = pytest.mark.processes
 

@@ -9,7 +9,15 @@ import pytest
 
 import quorate
 from quorate import Client
-from tests.hosts.client.world import Item, Shop, SoldOut, connected, scenario, signs, until
+from tests.hosts.client.cluster_support import (
+    Item,
+    Shop,
+    SoldOut,
+    connected,
+    scenario,
+    signs,
+    until,
+)
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]
 

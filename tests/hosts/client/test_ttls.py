@@ -13,7 +13,7 @@ import quorate
 from quorate.bench.tools.commits import export
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.cli.main import main
-from tests.hosts.client.world import connected, scenario, until
+from tests.hosts.client.cluster_support import connected, scenario, until
 from tests.scenarios import FAST
 
 pytestmark = pytest.mark.processes

@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate.core.wire.ports import free_addresses
 from quorate.core.wire.tls import dev_certificates
-from tests.hosts.client.world import scenario, until
+from tests.hosts.client.cluster_support import scenario, until
 from tests.scenarios import FAST
 
 pytestmark = pytest.mark.sockets

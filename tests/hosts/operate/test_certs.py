@@ -13,7 +13,7 @@ from quorate.core.wire.ports import free_addresses
 from quorate.core.wire.x509 import certificates
 from quorate.hosts.cli.parser import build
 from quorate.hosts.cli.settings import gather
-from tests.hosts.client.world import scenario, until
+from tests.hosts.client.cluster_support import scenario, until
 from tests.live.processes import answer, quorate
 from tests.tidy.source import ROOT
 

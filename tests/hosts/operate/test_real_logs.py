@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.core.wire.ports import free_addresses
-from tests.hosts.client.world import scenario, until
+from tests.hosts.client.cluster_support import scenario, until
 from tests.live.processes import HostProcess
 
 pytestmark = pytest.mark.processes

@@ -3,7 +3,7 @@
 import pytest
 
 import quorate.sync
-from tests.hosts.client.world import PATIENT, Shop
+from tests.hosts.client.cluster_support import PATIENT, Shop
 from tests.scenarios import FAST
 
 

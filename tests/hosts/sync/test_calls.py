@@ -10,7 +10,7 @@ import quorate
 import quorate.sync
 from quorate.core.machine import commands
 from quorate.core.wire.ports import free_addresses
-from tests.hosts.client.world import Item, Shop, SoldOut
+from tests.hosts.client.cluster_support import Item, Shop, SoldOut
 from tests.hosts.sync import stub
 from tests.live.examples_support import wait_for
 

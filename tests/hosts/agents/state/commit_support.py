@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, OutcomeUnknown
-from tests.hosts.agents.state.world import Agent, StateCluster
+from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 
 
 async def write_both(agent: Agent, number: int) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.hosts.agents.state.world import StateCluster
+from tests.hosts.agents.state.state_cluster import StateCluster
 from tests.scenarios import FAST, SCENARIO_S
 
 

@@ -9,7 +9,7 @@ from quorate import Cluster
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import QuorateError
 from tests.hosts.agents.state.commit_support import after, both, shown
-from tests.hosts.agents.state.world import Agent, Place, cut, end_lease, heal, until
+from tests.hosts.agents.state.state_cluster import Agent, Place, cut, end_lease, heal, until
 from tests.scenarios import FAST
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.hosts.agents.state.keys import NAMESPACE
 from tests.hosts.agents.state.commit_support import both, shown
-from tests.hosts.agents.state.world import Agent, Place, StateCluster, until
+from tests.hosts.agents.state.state_cluster import Agent, Place, StateCluster, until
 
 
 def strong_keys(place: Place, agent: Agent) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import UsageError
-from tests.hosts.agents.state.world import StateCluster
+from tests.hosts.agents.state.state_cluster import StateCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 

@@ -9,8 +9,8 @@ import pytest
 from quorate.core.errors import NotCommitted
 from quorate.hosts.agents.state.cleanup import Cleanup
 from tests.hosts.agents.state.commit_support import both, shown
+from tests.hosts.agents.state.state_cluster import StateCluster, until
 from tests.hosts.agents.state.support import alive, cleaned_everywhere, filled, strong_keys
-from tests.hosts.agents.state.world import StateCluster, until
 
 pytestmark = pytest.mark.runner(fixture="world")
 

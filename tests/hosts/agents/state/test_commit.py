@@ -19,7 +19,7 @@ from tests.hosts.agents.state.commit_support import (
     shown,
     write_both,
 )
-from tests.hosts.agents.state.world import StateCluster, until
+from tests.hosts.agents.state.state_cluster import StateCluster, until
 
 pytestmark = pytest.mark.runner(fixture="world")
 

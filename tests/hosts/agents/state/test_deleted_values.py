@@ -8,7 +8,7 @@ from quorate import LimitExceeded
 from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.chaos.virtual.owners import block, stall_replication
 from tests.consistency.store.sides import pass_time
-from tests.hosts.agents.state.world import MIB, Place
+from tests.hosts.agents.state.state_cluster import MIB, Place
 from tests.scenarios import FAST, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="world")

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.events.event import VersionConflict
 from quorate.core.errors import InvariantBroken, UsageError
-from tests.hosts.agents.state.world import Agent, StateCluster
+from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 

@@ -22,8 +22,8 @@ from tests.hosts.agents.state.commit_support import (
     shown,
 )
 from tests.hosts.agents.state.recovery_support import counted_once, reached_one_other
+from tests.hosts.agents.state.state_cluster import StateCluster
 from tests.hosts.agents.state.support import cleaned_everywhere
-from tests.hosts.agents.state.world import StateCluster
 from tests.scenarios import run_scenario
 
 

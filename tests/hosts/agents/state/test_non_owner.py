@@ -9,7 +9,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.state.event_logs import AgentPort
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateReads
-from tests.hosts.agents.state.world import cut
+from tests.hosts.agents.state.state_cluster import cut
 from tests.scenarios import FAST, run_scenario
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, OutcomeUnknown
 from tests.hosts.agents.state.commit_support import Doubt
-from tests.hosts.agents.state.world import Agent, StateCluster
+from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 
 KEYS = ("k1", "k2", "k3")
 

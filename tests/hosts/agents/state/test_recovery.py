@@ -13,7 +13,7 @@ from tests.hosts.agents.state.recovery_support import (
     settled,
     take_over,
 )
-from tests.hosts.agents.state.world import cut, heal, until
+from tests.hosts.agents.state.state_cluster import cut, heal, until
 from tests.scenarios import FAST, run_scenario
 
 

@@ -13,7 +13,7 @@ from quorate.hosts.agents.state import redo
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
 from quorate.hosts.agents.state.progress import Progress
 from tests.hosts.agents.state.commit_support import after, both, shown
-from tests.hosts.agents.state.world import Agent, Place, until
+from tests.hosts.agents.state.state_cluster import Agent, Place, until
 from tests.scenarios import FAST, run_scenario
 
 TURNS = range(1, 3 * REDO_ENTRIES_MAX + 5)

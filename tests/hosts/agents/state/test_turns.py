@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from quorate.core.errors import LimitExceeded, NoQuorum, Refused, UsageError, WrongType
-from tests.hosts.agents.state.world import StateCluster
+from tests.hosts.agents.state.state_cluster import StateCluster
 
 pytestmark = pytest.mark.runner(fixture="world")
 
