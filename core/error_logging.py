@@ -12,7 +12,7 @@ from quorate.core.errors import QuorateError, Unavailable
 # --------------------------------------------------------------------------------------------------
 # Reports errors that keep a background loop from making progress.
 
-LASTING_S: Final = 10.0
+PERSISTENT_S: Final = 10.0
 """A failure that lasts longer is neither a leader change nor a moment of overload."""
 FORGET_AFTER_S: Final = 90.0
 """Work that has not failed for this long has succeeded or moved to another host."""
@@ -63,7 +63,7 @@ class PersistentErrors:
         entry.forget_at = now + every_s + FORGET_AFTER_S
         entry.error = text.encode(errors="backslashreplace").decode()
         entry.failures += 1
-        if not entry.is_reported and now - entry.first_at >= LASTING_S:
+        if not entry.is_reported and now - entry.first_at >= PERSISTENT_S:
             entry.is_reported = True
             self.total += 1
             self.report(f"{what} keeps failing and will be retried: {entry.error}")

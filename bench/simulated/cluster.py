@@ -79,8 +79,8 @@ class MeteredCluster:
         self.on_hosts(join)
 
     def _meter(self, machine: Machine) -> None:
-        assert machine.life is not None
-        run = machine.life.around
+        assert machine.incarnation is not None
+        run = machine.incarnation.around
 
         def metered(act: Callable[[], object]) -> None:
             if self._metering:
@@ -93,7 +93,7 @@ class MeteredCluster:
                 self._cpu_s[machine.id] += time.thread_time() - began
                 self._metering = False
 
-        machine.life.around = metered
+        machine.incarnation.around = metered
 
     def host(self, host_id: str) -> quorate.Host:
         """Return the running host with this ID."""

@@ -215,7 +215,7 @@ class Aimer:
 
     def _kill(self, host_id: str, rng: random.Random, why: str, for_s: tuple[float, float]) -> None:
         nemesis, machine = self._nemesis, self._world.machines[host_id]
-        if machine.life is not None:
+        if machine.incarnation is not None:
             nemesis.note(f"kill {host_id} {why}".strip())
             nemesis.kill(machine)
             nemesis.later(*for_s, rng, lambda: nemesis.start(machine))

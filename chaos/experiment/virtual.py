@@ -24,7 +24,7 @@ from quorate.chaos.mutants.catalogue import live_mutant, virtual_mutants
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual import run as simulator
 from quorate.chaos.virtual.garbage import collected_once
-from quorate.chaos.virtual.loop import LifeLoop, where
+from quorate.chaos.virtual.loop import IncarnationLoop, where
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.network import SILENCE_S, Weather
@@ -78,7 +78,11 @@ class _Subject(WorkloadSubject):
     def process(self) -> Process:
         """Return the process whose code is running."""
         loop = asyncio.events._get_running_loop()
-        lives = (one.life for one in self.world.machines.values() if one.life and one.loop is loop)
+        lives = (
+            one.incarnation
+            for one in self.world.machines.values()
+            if one.incarnation and one.loop is loop
+        )
         return next(lives, self._outside)
 
     def begin(self) -> None:
@@ -87,8 +91,8 @@ class _Subject(WorkloadSubject):
         world, experiment = self.world, self._run.experiment
         if world.findings:
             return
-        life = self._outside
-        loop = LifeLoop(life, lambda text: world.on_trouble("the timeline", text))
+        incarnation = self._outside
+        loop = IncarnationLoop(incarnation, lambda text: world.on_trouble("the timeline", text))
         timeline = self._run.begin(self)
         task = loop.create_task(timeline.run(experiment.timeline, experiment.duration_s))
         try:
@@ -97,7 +101,7 @@ class _Subject(WorkloadSubject):
         except LabError as error:
             timeline.failures.append(str(error))
         finally:
-            life.end()
+            incarnation.end()
             loop.abandon()
 
     async def _load(self, machine: Machine) -> None:

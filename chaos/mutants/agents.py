@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
 from quorate.hosts.agents.messaging.routes import Hold
-from quorate.hosts.agents.messaging.routing import Finder
+from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.due_queue import Delivery
@@ -155,7 +155,7 @@ class TakesAllBehind(Inbox):
         self._given_back.clear()
 
 
-class FlushesNothing(Finder):
+class FlushesNothing(MessageRouter):
     """Messages take the new route before the old one is flushed."""
 
     async def _flush(self, target: str, hold: Hold) -> bool:
@@ -307,7 +307,7 @@ MUTANTS = (
     Mutant(
         "flush-left-out",
         "agents",
-        ((calls, "Finder", FlushesNothing),),
+        ((calls, "MessageRouter", FlushesNothing),),
         live=Live(
             "messages go to an agent's new host before the old route is flushed",
             "queue",

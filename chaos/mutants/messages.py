@@ -9,7 +9,7 @@ from quorate.chaos.mutants.mutant import (
     Mutant,
 )
 from quorate.core import retry as retries
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents import components
 from quorate.hosts.agents.directory.directory import Change
@@ -55,7 +55,9 @@ class SettlesLater(DurableMessages):
         handled, turn.buffer = turn.buffer, None
         later = turn.activation.state.begin(turn)
         turn.buffer = handled
-        later.rows = tuple(row for row in turn.buffer.rows if row[0] == TOLD and row[2] is None)
+        later.rows = tuple(
+            row for row in turn.buffer.rows if row[0] == AGENT_MESSAGES and row[2] is None
+        )
         turn.buffer.rows = tuple(row for row in turn.buffer.rows if row not in later.rows)
         until = self._group.clock.monotonic() + 5
         turn.on_closed.append(

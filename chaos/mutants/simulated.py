@@ -20,7 +20,7 @@ from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.network import Link
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskImage
 from quorate.chaos.virtual.stores import settings
-from quorate.chaos.virtual.time import Life
+from quorate.chaos.virtual.time import Incarnation
 from quorate.consistency.replica.identity import IDENTITY
 from quorate.core import codec
 from quorate.core.machine import commands
@@ -197,26 +197,28 @@ class MixedVersions(VirtualFolder):
 # --- clocks ---------------------------------------------------------------------------------------
 
 
-_pause, _resume, _monotonic = Life.pause, Life.resume, Life.monotonic
+_pause, _resume, _monotonic = Incarnation.pause, Incarnation.resume, Incarnation.monotonic
 
 
-def sleep(life: Life) -> None:
+def sleep(incarnation: Incarnation) -> None:
     """The clock stops while the machine is suspended, as `time.monotonic()` does on Linux."""
-    life.__dict__.setdefault("fell_asleep", _monotonic(life))
-    _pause(life)
+    incarnation.__dict__.setdefault("fell_asleep", _monotonic(incarnation))
+    _pause(incarnation)
 
 
-def wake_up(life: Life) -> None:
+def wake_up(incarnation: Incarnation) -> None:
     """See `sleep`."""
-    slept_s = _monotonic(life) - life.__dict__.pop("fell_asleep", _monotonic(life))
-    life.__dict__["slept_s"] = life.__dict__.get("slept_s", 0.0) + slept_s
-    _resume(life)
+    slept_s = _monotonic(incarnation) - incarnation.__dict__.pop(
+        "fell_asleep", _monotonic(incarnation)
+    )
+    incarnation.__dict__["slept_s"] = incarnation.__dict__.get("slept_s", 0.0) + slept_s
+    _resume(incarnation)
 
 
-def counted(life: Life) -> float:
+def counted(incarnation: Incarnation) -> float:
     """See `sleep`."""
-    now = life.__dict__.get("fell_asleep", _monotonic(life))
-    return now - life.__dict__.get("slept_s", 0.0)
+    now = incarnation.__dict__.get("fell_asleep", _monotonic(incarnation))
+    return now - incarnation.__dict__.get("slept_s", 0.0)
 
 
 # --- stores ---------------------------------------------------------------------------------------
@@ -264,7 +266,11 @@ MUTANTS = (
     Mutant(
         "clock-sleeps-with-its-machine",
         "agents",
-        ((Life, "pause", sleep), (Life, "resume", wake_up), (Life, "monotonic", counted)),
+        (
+            (Incarnation, "pause", sleep),
+            (Incarnation, "resume", wake_up),
+            (Incarnation, "monotonic", counted),
+        ),
         {**FEW, "drift": 0.0, "kinds": ("pause",), "per_s": 2.0},
     ),
     Mutant("resolver-not-deterministic", "stores", ((settings, "merge_of", marked),)),

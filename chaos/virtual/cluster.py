@@ -17,7 +17,7 @@ from typing import Any, TypeVar, cast
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.cleanup import Leftovers
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
-from quorate.chaos.virtual.loop import Act, LifeLoop
+from quorate.chaos.virtual.loop import Act, IncarnationLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
@@ -69,23 +69,25 @@ def kinds_of(wanted: str | Sequence[str] | None) -> tuple[str, ...]:
     return tuple(kinds)
 
 
-class SharedLoop(LifeLoop):
+class SharedLoop(IncarnationLoop):
     """The event loop of all hosts and the test. `run_until_complete` advances virtual time."""
 
     def __init__(self, world: World) -> None:
-        self.life = Process(world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0)
-        super().__init__(self.life, lambda text: world.on_trouble("somebody", text))
+        self.incarnation = Process(
+            world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0
+        )
+        super().__init__(self.incarnation, lambda text: world.on_trouble("somebody", text))
         self.world = world
         self._uncaught: BaseException | None = None
         self._leftovers = Leftovers()
-        self.processes = Processes(world.queue, self.life)
-        self.ambient = Ambient(world.seed, lambda: self.processes.current or self.life)
+        self.processes = Processes(world.queue, self.incarnation)
+        self.ambient = Ambient(world.seed, lambda: self.processes.current or self.incarnation)
 
     def call_soon(
         self, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
-        self._life_of(callback).call_soon(lambda: self.processes.run(handle, callback))
+        self._incarnation_of(callback).call_soon(lambda: self.processes.run(handle, callback))
         return handle
 
     def call_at(
@@ -95,12 +97,12 @@ class SharedLoop(LifeLoop):
         delay_s = max(0.0, when - self.time())
         # A cancelled handle forgets its callback, which must not stay alive until `when`.
         timer: Any = handle
-        life = self._life_of(callback)
-        life.call_later(delay_s, lambda: self.processes.run(handle, timer._callback))
+        incarnation = self._incarnation_of(callback)
+        incarnation.call_later(delay_s, lambda: self.processes.run(handle, timer._callback))
         return handle
 
-    def _life_of(self, callback: Act) -> Process:
-        return self.processes.owner(callback) or self.life
+    def _incarnation_of(self, callback: Act) -> Process:
+        return self.processes.owner(callback) or self.incarnation
 
     def _on_task(self, task: asyncio.Task[Any]) -> None:
         self.processes.on_task(task)
@@ -132,7 +134,7 @@ class SharedLoop(LifeLoop):
 
     def close(self) -> None:
         """End the simulation and discard unfinished tasks and async generators."""
-        self._life.end()
+        self._incarnation.end()
         self._leftovers.close([*self.processes.take_buried(), *self._unfinished()])
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
@@ -162,7 +164,7 @@ class SharedMachine(Machine):
     _work: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        self.life = self.cluster.life
+        self.incarnation = self.cluster.incarnation
         self._then(self._start_again)
 
     async def _start_again(self) -> None:
@@ -177,12 +179,12 @@ class SharedMachine(Machine):
             self._then(host.kill)
 
     def pause(self) -> None:
-        if isinstance(self.life, HostProcess):  # not between two processes
+        if isinstance(self.incarnation, HostProcess):  # not between two processes
             super().pause()
 
     def unplug(self) -> None:
         """Disconnect the machine from the network."""
-        self.life = None
+        self.incarnation = None
         self._entry_point.open.pop(self.id, None)
         self._entry_point.network.on_killed(self.id)
 
@@ -316,7 +318,7 @@ class VirtualCluster(Cluster):
             raise ConfigError(f"per_s is a number of faults per second, 0 or more, not {per_s!r}")
         self.world = world = _World(seed, count, queue=None if loop is None else loop.world.queue)
         self.loop = loop or SharedLoop(world)
-        self.life = self.loop.life
+        self.incarnation = self.loop.incarnation
         world.findings = self.loop.world.findings
         self.peers = {host_id: f"{host_id}:1" for host_id in world.machines}
         self.hosts = {}

@@ -236,7 +236,7 @@ def full_disk(nemesis: Nemesis, rng: random.Random) -> None:
 
     def heal() -> None:
         machine.disk.model.full = False
-        if machine.life is not None:
+        if machine.incarnation is not None:
             nemesis.revive(machine)  # it may have failed to start on the full disk
 
     nemesis.later(0.2, 2.5, rng, heal)

@@ -37,7 +37,7 @@ class VirtualLinks:
     def __init__(
         self,
         entry_point: EntryPoint,
-        life: Process,
+        incarnation: Process,
         *,
         host_id: str,
         peers: Mapping[str, str],
@@ -53,7 +53,11 @@ class VirtualLinks:
     ) -> None:
         self.host_id = host_id
         self.address: str | None = None
-        self._entry_point, self._network, self._life = entry_point, entry_point.network, life
+        self._entry_point, self._network, self._incarnation = (
+            entry_point,
+            entry_point.network,
+            incarnation,
+        )
         self._peers = {peer: at for peer, at in peers.items() if peer != host_id}
         self._on_message, self._tell, self._why_not = on_message, about, why_not
         self._on_about, self._on_stranger = on_peer_about, on_stranger
@@ -94,7 +98,7 @@ class VirtualLinks:
         known = peer in self._peers
         self._peers[peer] = address
         if not known and self._is_open:
-            self._life.call_soon(lambda: self.on_dialled(peer))
+            self._incarnation.call_soon(lambda: self.on_dialled(peer))
 
     def drop_peer(self, peer: str) -> None:
         if self._peers.pop(peer, None) is not None and peer in self._up:
@@ -148,7 +152,7 @@ class VirtualLinks:
             return Code.REMOVED
         if peer not in self._peers:
             return f"host {peer!r} is not a known peer here"
-        self._life.call_soon(lambda: self.meet(peer, about))
+        self._incarnation.call_soon(lambda: self.meet(peer, about))
         return ""
 
     def meet(self, peer: str, about: PeerMetadata) -> None:

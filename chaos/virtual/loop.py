@@ -20,14 +20,14 @@ from quorate.chaos.virtual.time import Process
 Act = Callable[..., object]
 
 
-class LifeLoop(asyncio.AbstractEventLoop):
+class IncarnationLoop(asyncio.AbstractEventLoop):
     """A minimal event loop for futures and tasks. Uncaught exceptions go to `on_error(text)`."""
 
-    def __init__(self, life: Process, on_error: Callable[[str], object]) -> None:
-        self._life = life
+    def __init__(self, incarnation: Process, on_error: Callable[[str], object]) -> None:
+        self._incarnation = incarnation
         self._on_error = on_error
         self._task_factory: Callable[..., Any] | None = None
-        life.around = self.run
+        incarnation.around = self.run
 
     def run(self, act: Callable[[], object]) -> None:
         """Run `act` as a callback of this loop."""
@@ -59,13 +59,13 @@ class LifeLoop(asyncio.AbstractEventLoop):
     # --- the interface for futures and tasks ------------------------------------------------------
 
     def time(self) -> float:
-        return self._life.monotonic()
+        return self._incarnation.monotonic()
 
     def call_soon(
         self, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
-        self._life.call_soon(lambda: self._run_handle(handle))
+        self._incarnation.call_soon(lambda: self._run_handle(handle))
         return handle
 
     def call_later(
@@ -77,7 +77,7 @@ class LifeLoop(asyncio.AbstractEventLoop):
         self, when: float, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(when, callback, args, self, context)
-        self._life.call_later(max(0.0, when - self.time()), lambda: self._run_handle(handle))
+        self._incarnation.call_later(max(0.0, when - self.time()), lambda: self._run_handle(handle))
         return handle
 
     def _run_handle(self, handle: asyncio.Handle) -> None:
@@ -98,7 +98,7 @@ class LifeLoop(asyncio.AbstractEventLoop):
 
     def create_task(self, coro: Any, **kwargs: Any) -> Any:
         name, context = kwargs.get("name"), kwargs.get("context")
-        if self._task_factory is None or self._life.over:
+        if self._task_factory is None or self._incarnation.over:
             task = asyncio.Task[Any](coro, loop=self, name=name, context=context)
         else:
             task = self._task_factory(
@@ -106,7 +106,7 @@ class LifeLoop(asyncio.AbstractEventLoop):
             )
             if name is not None:
                 task.set_name(name)
-        if self._life.over:  # created by cleanup code of a killed process
+        if self._incarnation.over:  # created by cleanup code of a killed process
             coro.close()
         self._on_task(task)
         return task
@@ -121,11 +121,11 @@ class LifeLoop(asyncio.AbstractEventLoop):
         return events._get_running_loop() is self
 
     def is_closed(self) -> bool:
-        return self._life.over
+        return self._incarnation.over
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        if not self._life.over and error is not None:
+        if not self._incarnation.over and error is not None:
             self._on_error(f"nobody caught {type(error).__name__}: {error} ({where(error)})")
 
 

@@ -1,8 +1,8 @@
 """A simulated machine: a disk, a clock, and at most one process, which runs a real `Host`.
 
-The host is built by its normal constructor, and reaches the machine only through `host.seams`. A
-killed process sends no notice and keeps only its disk. A paused process does nothing until it is
-resumed.
+The host is built by its normal constructor, and reaches the machine only through
+`host.dependencies`. A killed process sends no notice and keeps only its disk. A paused process does
+nothing until it is resumed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from quorate.chaos.virtual.backup_copies import VirtualCopies
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.links import EntryPoint, VirtualLinks
-from quorate.chaos.virtual.loop import LifeLoop
+from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.storage.disk_model import DiskImage
 from quorate.chaos.virtual.time import EventQueue, Hardware, Process
 from quorate.core.errors import StorageFailed, StorageFull
@@ -77,11 +77,11 @@ class Machine:
         self.disk = MachineDisk.fresh(self.rng)
         rate = 1.0 + self.rng.uniform(-drift, drift)
         self.hardware = Hardware(queue, skew_s=self.rng.uniform(-skew_s, skew_s), rate=rate)
-        self.life: Process | None = None
+        self.incarnation: Process | None = None
         self.host: Host | None = None
         self.folder: VirtualFolder | None = None
-        self.loop: LifeLoop
-        self._loops: list[LifeLoop] = []
+        self.loop: IncarnationLoop
+        self._loops: list[IncarnationLoop] = []
         self.on_woke: Callable[[], object] | None = None
         self.lives = 0
         self.resumed_at = float("-inf")
@@ -101,7 +101,7 @@ class Machine:
 
     @property
     def awake(self) -> bool:
-        return self.life is not None and not self.life.paused
+        return self.incarnation is not None and not self.incarnation.paused
 
     @property
     def awake_s(self) -> float:
@@ -115,24 +115,26 @@ class Machine:
 
     def start(self) -> None:
         """Start a new process on the current contents of the disk."""
-        assert self.life is None, f"{self.id} runs already"
+        assert self.incarnation is None, f"{self.id} runs already"
         self.lives += 1
         self._awake_since = self._queue.now
-        life = self.life = Process(
+        incarnation = self.incarnation = Process(
             self._queue, self.hardware, clock_offset_s=self.rng.uniform(0, 1000)
         )
-        self.loop = LifeLoop(life, lambda text: self._notification.on_trouble(self.id, text))
+        self.loop = IncarnationLoop(
+            incarnation, lambda text: self._notification.on_trouble(self.id, text)
+        )
         self._loops.append(self.loop)
         host = Host(self.id, data=PLACE / self.id, **self.settings, **self.next_start)
-        self.take(host, life)
+        self.take(host, incarnation)
         self.spawn(self._begin(host))
 
-    def take(self, host: Host, life: Process) -> None:
-        """Attach a new host to this machine, with `life` as its process."""
-        self.life, self.host = life, host
+    def take(self, host: Host, incarnation: Process) -> None:
+        """Attach a new host to this machine, with `incarnation` as its process."""
+        self.incarnation, self.host = incarnation, host
         process_rng = random.Random(self.rng.random())
-        host.seams = HostDependencies(
-            clock=life,
+        host.dependencies = HostDependencies(
+            clock=incarnation,
             rng=process_rng,
             fresh_bytes=random.Random(self.rng.random()).randbytes,
             open_mesh=self._open_links,
@@ -157,8 +159,8 @@ class Machine:
             self._notification.on_stopped(self, failure)
 
     def _open_links(self, **how: Any) -> VirtualLinks:
-        assert self.life is not None
-        return VirtualLinks(self._entry_point, self.life, **how)
+        assert self.incarnation is not None
+        return VirtualLinks(self._entry_point, self.incarnation, **how)
 
     def _open_folder(
         self,
@@ -181,8 +183,8 @@ class Machine:
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> None:
         """Run a coroutine in this machine's process. It ends when the process is killed."""
-        life, loop = self.life, self.loop
-        assert life is not None, f"{self.id} does not run"
+        incarnation, loop = self.incarnation, self.loop
+        assert incarnation is not None, f"{self.id} does not run"
         self._unbegun[work] = None
 
         def begin() -> None:
@@ -194,24 +196,24 @@ class Machine:
             if not task.cancelled():
                 loop.call_exception_handler({"exception": task.exception()})
 
-        life.run(begin)
+        incarnation.run(begin)
 
     def kill(self) -> None:
         """Simulate `kill -9` or a power failure. The commit in flight may be lost."""
-        life = self.life
-        if life is None:
+        incarnation = self.incarnation
+        if incarnation is None:
             return
         if self.folder is not None:
             self.folder.crash(self.rng)
         self.end()
-        self.life = self.host = self.folder = self.on_woke = None
+        self.incarnation = self.host = self.folder = self.on_woke = None
         self._entry_point.open.pop(self.id, None)
         self._entry_point.network.on_killed(self.id)
 
     def end(self) -> None:
         """Stop the process from running any more code."""
-        if self.life is not None:
-            self.life.end()
+        if self.incarnation is not None:
+            self.incarnation.end()
             for loop in self._loops[-1:]:
                 loop.end()
         for work in self._unbegun:
@@ -226,22 +228,22 @@ class Machine:
 
     def pause(self) -> None:
         """Pause the process, like SIGSTOP."""
-        if self.life is not None and not self.life.paused:
+        if self.incarnation is not None and not self.incarnation.paused:
             self._paused_at = self._queue.now
-            self.life.pause()
+            self.incarnation.pause()
             self._entry_point.network.on_paused(self.id)
 
     def resume(self) -> None:
         """Resume the process, like SIGCONT."""
-        life = self.life
-        if life is None or not life.paused:
+        incarnation = self.incarnation
+        if incarnation is None or not incarnation.paused:
             return
-        life.resume()
+        incarnation.resume()
         self.resumed_at = self._awake_since = self._queue.now
         paused_s = self.resumed_at - self._paused_at
         self.paused_s += paused_s
         if paused_s > WAKE_STEPS_S and self.on_woke is not None:
-            life.call_soon(self.on_woke)
+            incarnation.call_soon(self.on_woke)
 
     # --- network callbacks ------------------------------------------------------------------------
 

@@ -143,8 +143,8 @@ class Operator:
         """Compact the log on a random subset of the hosts."""
         for machine in self._world.running():
             host: Any = machine.host
-            if machine.life is not None and host.state == "running" and rng.random() < 0.5:
-                machine.life.run(host.driver.compact)
+            if machine.incarnation is not None and host.state == "running" and rng.random() < 0.5:
+                machine.incarnation.run(host.driver.compact)
 
     # --- re-adding hosts --------------------------------------------------------------------------
 

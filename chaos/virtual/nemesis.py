@@ -103,7 +103,7 @@ class Nemesis:
 
     def start(self, machine: Machine) -> None:
         """Start a process on `machine` if it has none."""
-        if machine.life is None and machine.id not in self.out:
+        if machine.incarnation is None and machine.id not in self.out:
             self.world.transcript.note(machine.id, "starts")
             machine.reset_fast_clock()
             machine.start()
@@ -111,7 +111,7 @@ class Nemesis:
 
     def kill(self, machine: Machine) -> None:
         """Kill the process on `machine` if it has one."""
-        if machine.life is not None:
+        if machine.incarnation is not None:
             self._on_kill(machine)
             machine.kill()
 
@@ -122,7 +122,7 @@ class Nemesis:
 
     def revive(self, machine: Machine) -> None:
         """Ensure that a host runs on `machine`, replacing one that has stopped itself."""
-        if machine.life is not None and not machine.running:
+        if machine.incarnation is not None and not machine.running:
             self.kill(machine)
         self.start(machine)
 

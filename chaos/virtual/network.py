@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core import codec
 from quorate.core.raft.forwarding import FORWARDED
@@ -48,7 +48,7 @@ class Host(Protocol):
     @property
     def id(self) -> str: ...
     @property
-    def life(self) -> Life | None: ...
+    def incarnation(self) -> Incarnation | None: ...
 
     def receive(self, peer: str, payload: bytes) -> None: ...
     def on_link(self, peer: str, *, up: bool) -> None: ...
@@ -240,9 +240,9 @@ class Network:
             connection.held.append(data)
             return
         target = self.hosts[link.target]
-        if target.life is None:
+        if target.incarnation is None:
             return
-        target.life.run(lambda: self._read(link, connection, data, target))
+        target.incarnation.run(lambda: self._read(link, connection, data, target))
 
     def _read(self, link: Link, connection: Connection, data: bytes, target: Host) -> None:
         """The target's process reads `data` from its socket."""
@@ -272,22 +272,24 @@ class Network:
             connection.pacer.on_ack(number, self.queue.now)
             link.pump()
 
-        life = self.hosts[link.source].life
-        if life is not None:
+        incarnation = self.hosts[link.source].incarnation
+        if incarnation is not None:
             delay = self.weather.delay_min_s + self.links[link.target, link.source].fault.slow_s
-            self.queue.after(delay, lambda: life.run(on_ack))
+            self.queue.after(delay, lambda: incarnation.run(on_ack))
 
     def _maybe_again(self, source: str, payload: bytes, target: Host) -> None:
         """Sometimes deliver a late duplicate, if the target's process still exists.
 
         Requests forwarded to the leader are never duplicated; `forwarding.py` explains why.
         """
-        life = target.life
-        if life is None or self.rng.random() >= self.weather.duplicate_probability:
+        incarnation = target.incarnation
+        if incarnation is None or self.rng.random() >= self.weather.duplicate_probability:
             return
         if codec.loads(payload)["type"] not in FORWARDED:
             delay = self.rng.random() * self.weather.ghost_delay_s
-            self.queue.after(delay, lambda: life.run(lambda: target.receive(source, payload)))
+            self.queue.after(
+                delay, lambda: incarnation.run(lambda: target.receive(source, payload))
+            )
 
     def reset_unreadable(self, link: Link, text: str) -> None:
         """Close a connection whose stream the target cannot decode."""
@@ -304,16 +306,16 @@ class Network:
         if connection is not None:
             self._bury(link, connection)
             source = self.hosts[link.source]
-            life = source.life
-            if life is not None:
+            incarnation = source.incarnation
+            if incarnation is not None:
                 self.queue.after(
-                    notice_s, lambda: life.run(lambda: source.on_link(link.target, up=False))
+                    notice_s, lambda: incarnation.run(lambda: source.on_link(link.target, up=False))
                 )
         self._plan_redial(link, after_s=notice_s)
 
     def _bury(self, link: Link, connection: Connection) -> None:
         connection.closed = True
-        alive = self.hosts[link.target].life is not None
+        alive = self.hosts[link.target].incarnation is not None
         if not alive or self.rng.random() >= self.weather.ghost_probability:
             connection.lost = True
             return
@@ -340,17 +342,17 @@ class Network:
     def _dial(self, link: Link) -> None:
         link.redialling = False
         source, target = self.hosts[link.source], self.hosts[link.target]
-        if link.connection is not None or source.life is None or target.life is None:
+        if link.connection is not None or source.incarnation is None or target.incarnation is None:
             return
-        if link.fault.blocked or source.life.paused:
+        if link.fault.blocked or source.incarnation.paused:
             self._plan_redial(link)
             return
         decoder = Decoder(self.limits)
         decoder.restrict(FROM_DIALLER, self.limits.frame_bytes_max)
         link.connection = Connection(decoder, link.lanes, link.generation)
         link.connection.last_arrival = self.queue.now
-        life = source.life
-        life.run(lambda: source.on_link(link.target, up=True))
+        incarnation = source.incarnation
+        incarnation.run(lambda: source.on_link(link.target, up=True))
 
     # --- faults ---------------------------------------------------------------------------------
 
@@ -416,7 +418,7 @@ class MeshNetwork(Network):
 
     def _dial(self, link: Link) -> None:
         target = self.hosts[link.target]
-        if target.life is not None and target.life.paused:
+        if target.incarnation is not None and target.incarnation.paused:
             link.redialling = False
             self._plan_redial(link)
             return
@@ -424,12 +426,17 @@ class MeshNetwork(Network):
 
     def on_paused(self, host_id: str) -> None:
         """Have the peers of a paused host close their links to it after a silence."""
-        life, paused_at = self.hosts[host_id].life, self.queue.now
+        incarnation, paused_at = self.hosts[host_id].incarnation, self.queue.now
         self._paused_at[host_id] = paused_at
 
         def check_silence() -> None:
             is_same_pause = self._paused_at[host_id] == paused_at  # it answers between pauses
-            if life is None or life.over or not life.paused or not is_same_pause:
+            if (
+                incarnation is None
+                or incarnation.over
+                or not incarnation.paused
+                or not is_same_pause
+            ):
                 return
             for link in self.of(host_id):
                 if link.target == host_id and link.up:

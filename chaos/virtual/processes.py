@@ -21,10 +21,10 @@ from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakSet
 
 from quorate.chaos.patches import Change
-from quorate.chaos.virtual.time import Act, EventQueue, Hardware, Life, Process
+from quorate.chaos.virtual.time import Act, EventQueue, Hardware, Incarnation, Process
 from quorate.core.group.loop_guard import OwnLoop
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
-from quorate.hosts.agents.runs.replay.tasks import StrandTask
+from quorate.hosts.agents.runs.replay.tasks import StableHashTask
 from quorate.hosts.host import Host
 from quorate.hosts.queues.queue import Queue
 from quorate.hosts.testing.cluster_programs import is_library
@@ -44,7 +44,9 @@ _WORKERS = tuple(vars(kind)["work"].__code__ for kind in (Queue, TopicWatch))
 class HostProcess(Process):
     """The process of one `Host` object, from its creation until it is killed."""
 
-    def __init__(self, queue: EventQueue, shared: Life, hardware: Hardware, host: Host) -> None:
+    def __init__(
+        self, queue: EventQueue, shared: Incarnation, hardware: Hardware, host: Host
+    ) -> None:
         super().__init__(queue, hardware, clock_offset_s=0)
         self._shared = shared
         self.host_id = host.id
@@ -66,7 +68,7 @@ class Processes:
         current: The process whose code is running, or None for the test.
     """
 
-    def __init__(self, queue: EventQueue, shared: Life) -> None:
+    def __init__(self, queue: EventQueue, shared: Incarnation) -> None:
         self.current: HostProcess | None = None
         self._queue, self._shared = queue, shared
         self._hosts: WeakKeyDictionary[Host, HostProcess] = WeakKeyDictionary()
@@ -308,7 +310,7 @@ def _path_to_loop(part: object) -> tuple[str, ...] | None:
 
 def _in_user_code(task: Task) -> bool:
     """Return whether the task is suspended inside a function of the user, at any depth."""
-    if isinstance(task, StrandTask):
+    if isinstance(task, StableHashTask):
         return True
     work: Any = task.get_coro()
     while work is not None and not asyncio.isfuture(work):

@@ -22,7 +22,7 @@ from importlib.util import find_spec
 from typing import Any
 
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.time import Life
+from quorate.chaos.virtual.time import Incarnation
 from quorate.core.errors import ConfigError
 
 MISSING = (
@@ -53,7 +53,7 @@ class Ambient:
         clock: Returns the clock of the process whose code is running.
     """
 
-    def __init__(self, seed: Any, clock: Callable[[], Life]) -> None:
+    def __init__(self, seed: Any, clock: Callable[[], Incarnation]) -> None:
         self._clock = clock
         self._random_state = random.Random(seed).getstate()
         self._os = _SeededOs(random.Random(f"uuid {seed}"))

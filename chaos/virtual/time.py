@@ -71,7 +71,7 @@ class EventQueue:
         return {"now_s": self.now, "events": self.count, "planned": len(self._heap)}
 
 
-class Life:
+class Incarnation:
     """The lifetime of one process, which is running, paused or ended."""
 
     def __init__(self, queue: EventQueue, *, clock_rate: float, clock_offset_s: float) -> None:
@@ -150,7 +150,7 @@ class Hardware:
         self.skew_s = self._skew_of_birth_s
 
 
-class Process(Life):
+class Process(Incarnation):
     """A process that uses its machine's wall clock."""
 
     def __init__(self, queue: EventQueue, hardware: Hardware, *, clock_offset_s: float) -> None:
@@ -160,7 +160,7 @@ class Process(Life):
         """Wraps every callback of this process, to run it in the process's event loop."""
 
     def run(self, act: Act) -> None:
-        """Like `Life.run`, but inside the process's event loop."""
+        """Like `Incarnation.run`, but inside the process's event loop."""
         if self.over or self.paused:
             super().run(act)
         else:

@@ -99,12 +99,14 @@ class WorkloadSubject(Subject):
 
     def client(self, machine: Machine, name: str | int) -> Client:
         """Create a client in the machine's current process."""
-        host, life = machine.host, machine.life
-        assert host is not None and life is not None
+        host, incarnation = machine.host, machine.incarnation
+        assert host is not None and incarnation is not None
         client_id = f"{machine.id}.{machine.lives}/{name}"
 
         def record(event: Event) -> None:
-            if not life.over:  # a killed process still runs its `finally` blocks when it is freed
+            if (
+                not incarnation.over
+            ):  # a killed process still runs its `finally` blocks when it is freed
                 self._lines.append(line := jsonl.dump(event))
                 self.world.transcript.trace(self.name, "line", len(self._lines), line.rstrip())
 

@@ -28,10 +28,10 @@ from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import QuorateError
 from quorate.core.machine.machine import Machine as GroupState
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.durable_message import read_told
+from quorate.hosts.model.durable_message import read_message
 from quorate.hosts.model.hooks import shared
 
 if TYPE_CHECKING:
@@ -158,7 +158,9 @@ class MessagesWorkload(Workload):
 
 def unheard(state: GroupState) -> list[str]:
     """Return the keys of the messages that have not been handled yet."""
-    return [row.key for row in state.kv_range(ns=TOLD) if read_told(row.value) is not None]
+    return [
+        row.key for row in state.kv_range(ns=AGENT_MESSAGES) if read_message(row.value) is not None
+    ]
 
 
 def check_messages(history: History) -> Verdict:

@@ -154,7 +154,7 @@ class CacheCommands:
         mark = FLIGHT_MARK + key
         compare = commands.compare(mark, "value", "=", encoded, self._ns)
         delete = commands.delete(mark, self._ns)
-        with self._group.lasting.retries("the release of a cache key") as failed:
+        with self._group.error_log.retries("the release of a cache key") as failed:
             while not self._group.stopped:
                 try:
                     await self._do([compare], [delete], 0, RELEASE_TIMEOUT_S)

@@ -49,7 +49,7 @@ class Exchange:
         # Start at a random number, so that replies from before a restart match no session.
         self._number = rng.getrandbits(48)
         self._running = True
-        self.told: Done | None = None
+        self.on_report: Done | None = None
         """Called with the report of every finished exchange."""
         self._counts = dict.fromkeys(
             ("begun", "complete", "incomplete", "malformed", "keys_sent", "keys_received"), 0
@@ -122,8 +122,8 @@ class Exchange:
         counts["complete" if report.complete else "incomplete"] += 1
         for name in ("keys_sent", "keys_received", "bytes_sent", "bytes_received"):
             counts[name] += getattr(report, name)
-        if self.told is not None:
-            self.told(report)
+        if self.on_report is not None:
+            self.on_report(report)
         done(report)
 
     # --- events -----------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.outgoing import Send, message
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.states import Vector
 from quorate.consistency.versions.hlc import HybridClock
 
@@ -25,7 +25,7 @@ class Announcements:
         self,
         *,
         identity: Identity,
-        knowledge: Knowledge,
+        knowledge: ReplicationProgress,
         writer: Writer,
         holding: UpdateAssembler,
         key_owners: KeyOwners,

@@ -1,9 +1,9 @@
 """Garbage collection of tombstones.
 
 A tombstone is removed only if all of these hold: every owner has it on disk and no older update can
-still arrive from any member (`Knowledge.stable`), the ring is stable, and it does not hide a strong
-value (`StateMerger.pinned`). The *cut* is the version vector up to which tombstones were collected.
-`StateMerger` uses it to reject old updates of collected keys.
+still arrive from any member (`ReplicationProgress.stable`), the ring is stable, and it does not
+hide a strong value (`StateMerger.pinned`). The *cut* is the version vector up to which tombstones
+were collected. `StateMerger` uses it to reject old updates of collected keys.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections import deque
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.states import RegisterState, Vector
 from quorate.core.clock import Scheduler
 
@@ -34,7 +34,7 @@ class Collector:
         host_id: str,
         key_states: KeyStates,
         merger: StateMerger,
-        knowledge: Knowledge,
+        knowledge: ReplicationProgress,
         scheduler: Scheduler,
         key_owners: KeyOwners,
     ) -> None:

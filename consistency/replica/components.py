@@ -28,7 +28,7 @@ from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Send, UpdateSender, message
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.recovery import Recovery
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
@@ -76,7 +76,7 @@ class ReplicaParts:
         """When each peer was last asked to push its progress at once."""
         self._timer: Timer | None = None
         self.hlc = HybridClock(clock, drift_max_ms=config.drift_max_ms)
-        self.knowledge = Knowledge()
+        self.knowledge = ReplicationProgress()
         self.log = RedoLog(
             log,
             scheduler,

@@ -21,7 +21,7 @@ from quorate.consistency.replica.key_states import KeyStates
 from quorate.consistency.replica.large_updates import StateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import (
@@ -48,7 +48,7 @@ class ExchangeStates:
         key_states: KeyStates,
         merger: StateMerger,
         unread: Quarantine,
-        knowledge: Knowledge,
+        knowledge: ReplicationProgress,
         key_owners: KeyOwners,
         freshness: Freshness,
         writer: Writer,

@@ -16,7 +16,7 @@ from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import META
 from quorate.consistency.replica.local_writes import Writer
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import Vector, vector_from
 from quorate.core import codec
@@ -130,7 +130,7 @@ class Identity:
 ACTOR = b"actor"
 """Key, beside the key states, of the newest actor that this replica took."""
 AHEAD = b"ahead"
-"""Key, beside the key states, of `Knowledge.ahead`."""
+"""Key, beside the key states, of `ReplicationProgress.ahead`."""
 
 
 class PreviousActor(NamedTuple):
@@ -153,7 +153,7 @@ class ActorSelector:
         *,
         host_id: str,
         identity: Identity,
-        knowledge: Knowledge,
+        knowledge: ReplicationProgress,
         writer: Writer,
         log: RedoLog,
         states: StateStore,
@@ -221,7 +221,7 @@ class ActorSelector:
         elif self.pending:
             self._vouched[peer] = frozenset(members)
             self.check()
-        # Peers wait for these updates until this host declares them lost (`Knowledge.buried`).
+        # Peers await these updates until they are declared lost (`ReplicationProgress.buried`).
         self._knowledge.saw_ahead({actor: has.get(actor, 0) for actor in self._identity.retired})
 
     def check(self) -> None:

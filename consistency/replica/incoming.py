@@ -35,7 +35,7 @@ from quorate.consistency.replica.identity import ActorSelector, Identity
 from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Send, UpdateSender, message
-from quorate.consistency.replica.progress import Knowledge, Report
+from quorate.consistency.replica.progress import ReplicationProgress, Report
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector, joined, vector_from
@@ -56,7 +56,7 @@ class UpdateReceiver:
         self,
         *,
         identity: Identity,
-        knowledge: Knowledge,
+        knowledge: ReplicationProgress,
         vouching: ActorSelector,
         merger: StateMerger,
         log: RedoLog,

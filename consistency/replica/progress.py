@@ -31,7 +31,7 @@ class Report:
 
 
 @dataclass(slots=True)
-class Knowledge:
+class ReplicationProgress:
     """The replication progress of one host. `actors` maps every known actor to its host."""
 
     seen: Vector = field(default_factory=dict[int, int])

@@ -14,7 +14,7 @@ from quorate.consistency.replica.flusher import MARK, Mark
 from quorate.consistency.replica.identity import Identity
 from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 
 
@@ -35,7 +35,7 @@ class Recovery:
         key_states: KeyStates,
         log: RedoLog,
         identity: Identity,
-        knowledge: Knowledge,
+        knowledge: ReplicationProgress,
         merger: StateMerger,
         join: Callable[[str, str, Any], None],
     ) -> None:

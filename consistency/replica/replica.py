@@ -280,7 +280,7 @@ class StoreReplica(ReplicaParts):
     def misses(
         self, unheard: Callable[[int, int], frozenset[str]], orphaned: Callable[[int, int], bool]
     ) -> None:
-        """Set the functions that report missing updates; see `Mover.unheard` and `orphaned`."""
+        """Set the reporters of missing updates; see `Rebalancer.unheard` and `orphaned`."""
         knowledge = self.knowledge
 
         def missing(partition: int, replicas: int) -> frozenset[int]:

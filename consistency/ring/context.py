@@ -19,7 +19,7 @@ Parts = Callable[[int], frozenset[int]]
 """From a number of replicas to the partitions to compare."""
 
 
-class MoverHooks:
+class RebalancerHooks:
     """The callbacks from a mover to its host. They must not raise."""
 
     def on_ready(self, epoch: int) -> None:
@@ -36,7 +36,7 @@ class MoverHooks:
 
 
 @dataclass(frozen=True, slots=True)
-class MoverConfig:
+class RebalancerConfig:
     """The intervals and limits of rebalancing and repair."""
 
     anti_entropy_s: float = 10.0
@@ -69,8 +69,8 @@ class RingContext:
     clock: Clock
     scheduler: Scheduler
     rng: random.Random
-    hooks: MoverHooks
-    config: MoverConfig
+    hooks: RebalancerHooks
+    config: RebalancerConfig
     placement: Placement | None = None
     members: frozenset[str] = frozenset()
     up: set[str] = field(default_factory=set[str])

@@ -50,7 +50,7 @@ def from_plain(plain: Any) -> ByMember:
     return found
 
 
-class Absent:
+class AbsentMembers:
     """The unreachable members of one host, and the shards in which their data may be missing.
 
     Args:

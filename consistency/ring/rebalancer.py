@@ -15,20 +15,20 @@ from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.ports import Send
 from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
 from quorate.consistency.ring import missing_shards
-from quorate.consistency.ring.context import MoverConfig, MoverHooks, RingContext
+from quorate.consistency.ring.context import RebalancerConfig, RebalancerHooks, RingContext
 from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
 from quorate.consistency.ring.ports import HostReport, Movable
-from quorate.consistency.ring.repair_schedule import Maintenance
+from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.codec import Malformed
 
-__all__ = ["Mover", "MoverConfig", "MoverHooks"]
+__all__ = ["Rebalancer", "RebalancerConfig", "RebalancerHooks"]
 NAMED_HOSTS_MAX = 3
 
 
-class Mover:
+class Rebalancer:
     """The rebalancing of one host. Its methods do not block, and must be called from one thread."""
 
     def __init__(
@@ -41,17 +41,25 @@ class Mover:
         clock: Clock,
         scheduler: Scheduler,
         rng: random.Random,
-        hooks: MoverHooks | None = None,
-        config: MoverConfig | None = None,
+        hooks: RebalancerHooks | None = None,
+        config: RebalancerConfig | None = None,
     ) -> None:
-        self._hooks = hooks or MoverHooks()
+        self._hooks = hooks or RebalancerHooks()
         inner = _ForwardingHooks(self)
         self._site = RingContext(
-            host_id, data, exchange, send, clock, scheduler, rng, inner, config or MoverConfig()
+            host_id,
+            data,
+            exchange,
+            send,
+            clock,
+            scheduler,
+            rng,
+            inner,
+            config or RebalancerConfig(),
         )
         self.gaining = ShardAcquisition(self._site)
         self.dropping = ShardRelease(self._site)
-        self.maintenance = Maintenance(self._site, self.gaining)
+        self.maintenance = RepairSchedule(self._site, self.gaining)
         self._timer: Timer | None = None
         self._drained: list[Callable[[], None]] = []
         self.leaving = False
@@ -232,10 +240,10 @@ class Mover:
         self._hooks.on_lost(hosts, done)
 
 
-class _ForwardingHooks(MoverHooks):
+class _ForwardingHooks(RebalancerHooks):
     """Forwards the hooks of the mover's components to the mover."""
 
-    def __init__(self, mover: Mover) -> None:
+    def __init__(self, mover: Rebalancer) -> None:
         self._mover = mover
 
     def on_ready(self, epoch: int) -> None:

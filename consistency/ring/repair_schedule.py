@@ -25,7 +25,7 @@ PUT_OFF_EXCHANGES_MAX = 6
 """The number of consecutive periodic exchanges that a busy host may skip."""
 
 
-class Maintenance:
+class RepairSchedule:
     """Runs the periodic and gap-triggered exchanges of one host."""
 
     def __init__(self, site: RingContext, gaining: ShardAcquisition) -> None:

@@ -6,7 +6,7 @@ have different owners, so readiness is always per shard.
 Invariants: a gained shard is ready only after every member has confirmed that it pushes by the new
 ring and has pushed its log again (`rescan`), and this host has then compared the shard with every
 reachable former owner. The order matters, because an update made under the old ring may exist only
-on former owners. A member that is unreachable for `dead_after_s` is not waited for; `Absent`
+on former owners. A member that is unreachable for `dead_after_s` is not waited for; `AbsentMembers`
 records what may be missing because of that.
 """
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import RingContext
-from quorate.consistency.ring.missing_shards import NO_SHARDS, Absent, ByMember
+from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 
 
@@ -39,7 +39,7 @@ class ShardAcquisition:
         self._helped: set[str] = set()
         self._compared: set[str] = set()
         self._retry_at: dict[str, float] = {}
-        self.absent = Absent(site, self._on_absent_changed)
+        self.absent = AbsentMembers(site, self._on_absent_changed)
         self._reported_epoch = 0
         self.given_up = self.moves = 0
 

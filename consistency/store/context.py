@@ -19,7 +19,7 @@ from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.store.backlog import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
-from quorate.consistency.store.lost_keys import Losses
+from quorate.consistency.store.lost_keys import LostKeys
 from quorate.consistency.store.owner_timeouts import OwnerTimeouts
 from quorate.consistency.store.shadowed_values import HiddenValues
 from quorate.consistency.store.waits import DurableQueue, HeldQueue, MakeFuture, Notifier
@@ -112,7 +112,7 @@ class StoreContext(ReplicaHooks):
             stable=self.stable,
         )
         self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
-        self.losses = Losses(group)
+        self.losses = LostKeys(group)
         self.placement: Placement | None = None
         self.epoch = 0
         """The epoch of the ring that this host uses, or 0 if it knows no ring yet."""

@@ -32,7 +32,7 @@ class Loss(NamedTuple):
     hosts: list[str]
 
 
-class Losses:
+class LostKeys:
     """One host's view of the record."""
 
     def __init__(self, group: Group) -> None:

@@ -181,7 +181,7 @@ class RequestIds:
             return
         pause_s = SWEEP_S
         what = f"the cleanup of old request IDs in store {name!r}"
-        with plane.group.lasting.attempt(what, every_s=SWEEP_S):
+        with plane.group.error_log.attempt(what, every_s=SWEEP_S):
             keys = list(plane.replica.keys(name)) if left is None else left
             # Stamps are Unix times. One wrong clock, this host's included, must not age them.
             time = plane.group.time

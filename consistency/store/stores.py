@@ -170,7 +170,7 @@ class HostStores:
                     break
                 except Unavailable as error:
                     plane.check()
-                    plane.group.lasting.ended(what, error)
+                    plane.group.error_log.ended(what, error)
                     await plane.notification.wait(plane.clock.monotonic() + PROVISIONAL_AFTER_S / 4)
         except ConfigError as error:
             self._refused[name] = error
@@ -179,7 +179,7 @@ class HostStores:
             plane.context.on_problem(f"store {name!r} could not be defined: {error}")
         finally:
             self._asking.discard(name)
-            plane.group.lasting.succeeded(what)
+            plane.group.error_log.succeeded(what)
         if name in plane.catalog.agreed:
             self._made(plane.catalog.agreed[name])
         plane.notification.notify()
@@ -228,7 +228,7 @@ class HostStores:
 
     # --- notifications ----------------------------------------------------------------------------
 
-    def look(self) -> None:
+    def refresh_definitions(self) -> None:
         """Pick up store definitions after the group's state has changed."""
         for definition in self.plane.catalog.refresh(self._merge_of):
             if definition.name in self._parts:

@@ -50,7 +50,7 @@ class TombstoneCollector:
         stores = [store for store in plane.catalog.agreed if plane.strong.has_any(store)]
         for store in stores:
             ns = STORE_PREFIX + store
-            with group.lasting.attempt(f"moving the tombstones of {store!r}", every_s=PASS_S):
+            with group.error_log.attempt(f"moving the tombstones of {store!r}", every_s=PASS_S):
                 while group.leads and not group.machine.tombstones.is_migrated(ns):
                     await self._propose(store, [])  # moves those of earlier command versions
         stores = [store for store in stores if self._page(store, "", limit=1)]
@@ -58,7 +58,7 @@ class TombstoneCollector:
         with suppress(QuorateError):  # the host is stopping, or was removed
             is_current = bool(stores) and await self._has_all_updates()
         for store in stores if is_current else ():
-            with group.lasting.attempt(f"collecting the tombstones of {store!r}", every_s=PASS_S):
+            with group.error_log.attempt(f"collecting the tombstones of {store!r}", every_s=PASS_S):
                 await self._collect(store, revision, epoch)
 
     async def _has_all_updates(self) -> bool:

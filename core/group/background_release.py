@@ -36,7 +36,7 @@ class BackgroundReleases:
         return self._tasks.spawn(work)
 
     async def _until_answered(self, command: Command) -> bool:
-        with self._group.lasting.retries("the release of a lock or lease") as failed:
+        with self._group.error_log.retries("the release of a lock or lease") as failed:
             while not self._group.stopped:
                 try:
                     await self._group.propose(command, SIZE_BYTES, TRY_S)

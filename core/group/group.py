@@ -112,7 +112,7 @@ class Group:
         self.time = ClusterTime(clock, lambda: machine.time)
         self.timers = ClusterTimers(self.time, scheduler)
         self.suspects = Suspects()
-        self.lasting = PersistentErrors(clock.monotonic, lambda: self.leader is not None)
+        self.error_log = PersistentErrors(clock.monotonic, lambda: self.leader is not None)
         """Where the background loops of this host report the errors that they retry."""
         self.deadlines = Deadlines(clock, scheduler)
         self.subscriptions = Subscriptions(own_loop.create_future, lambda: self.machine.revision)

@@ -61,7 +61,7 @@ class UploadTransport(ProposalTransport, Protocol):
     """The part of a group transport that this module uses."""
 
     clock: Clock
-    lasting: PersistentErrors
+    error_log: PersistentErrors
 
     @property
     def once(self) -> IdempotentProposer: ...
@@ -283,7 +283,7 @@ class LargeValueTransfer:
 
     async def show_when_available(self, data: bytes) -> bytes:
         """Like `show`, for a watch, which waits for as long as the cluster is unavailable."""
-        with self._transport.lasting.retries("loading a large value for a watch") as failed:
+        with self._transport.error_log.retries("loading a large value for a watch") as failed:
             while True:
                 try:
                     return await self.show(data)

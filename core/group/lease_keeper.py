@@ -216,13 +216,13 @@ class LeaseKeeper:
             for command in self._clock.due(now, was_away=now - planned_at > AWAY_S):
                 self._propose(command, self._on_expired)
         except QuorateError as error:  # expiries that were not proposed become due again
-            self._group.lasting.ended(EXPIRY, error)
+            self._group.error_log.ended(EXPIRY, error)
         self._plan()
 
     def _on_expired(self, future: Any) -> None:
         """Record the outcome of an expiry. A failed one becomes due again."""
         if not future.cancelled():
-            self._group.lasting.ended(EXPIRY, future.exception())
+            self._group.error_log.ended(EXPIRY, future.exception())
 
     def _propose(self, command: Command, done: Callable[[Any], None]) -> None:
         pending = self._group.submitter.submit_nowait(command, 32, EXPIRE_TIMEOUT_S)
@@ -240,7 +240,7 @@ class LeaseKeeper:
         def swept(future: Any) -> None:
             self._sweeping = False
             if not future.cancelled():
-                self._group.lasting.ended(SWEEP, future.exception())
+                self._group.error_log.ended(SWEEP, future.exception())
                 if future.exception() is None:
                     self._sweep()  # after an error, the next keepalive restarts the sweep
 
@@ -248,7 +248,7 @@ class LeaseKeeper:
         try:
             self._propose(agent_sweep(), swept)
         except QuorateError as error:
-            self._group.lasting.ended(SWEEP, error)
+            self._group.error_log.ended(SWEEP, error)
             self._sweeping = False
 
     def remaining_s(self, lease: int) -> float | None:

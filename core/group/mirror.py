@@ -68,7 +68,7 @@ class _Keeper:
         self.cursor, self._loaded_in = pages[0].cursor, group_changes
 
     async def keep(self, prefix: str, watch: Callable[[int], Watch]) -> None:
-        lasting, what = self._transport.lasting, f"the reload of kv.follow({prefix!r:.60})"
+        error_log, what = self._transport.error_log, f"the reload of kv.follow({prefix!r:.60})"
         try:
             while True:
                 with suppress(Compacted, Collected, Unavailable):
@@ -78,16 +78,16 @@ class _Keeper:
                         self.cursor = changes.cursor
                 try:
                     await self.load()
-                    lasting.succeeded(what)
+                    error_log.succeeded(what)
                 except Stopped:
                     raise
                 except Unavailable as error:
-                    lasting.ended(what, error)
+                    error_log.ended(what, error)
                     await asyncio.sleep(AGAIN_S)
         except QuorateError as error:
             self.ended = error
         finally:
-            lasting.succeeded(what)
+            error_log.succeeded(what)
 
     async def _load_and_apply(self, events: list[Event]) -> None:
         """Apply a page of events. Of each key, only the last value is loaded."""

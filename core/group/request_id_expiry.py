@@ -21,7 +21,7 @@ TURN_TIMEOUT_S: Final = 5.0
 CLEANUP = "the cleanup of old request IDs"
 
 
-class RequestKeeper:
+class RequestIdExpiry:
     """One per host. It is active only while the host leads."""
 
     def __init__(self, group: Group) -> None:
@@ -75,7 +75,7 @@ class RequestKeeper:
     def _turn(self, generation: int) -> None:
         def turned(future: Any) -> None:
             if not future.cancelled():
-                self._group.lasting.ended(CLEANUP, future.exception())
+                self._group.error_log.ended(CLEANUP, future.exception())
                 if future.exception() is None:
                     self._forget()  # after an error, the next check restarts the cleanup
 
@@ -84,6 +84,6 @@ class RequestKeeper:
                 turn_requests(generation), 16, TURN_TIMEOUT_S
             )
         except QuorateError as error:
-            self._group.lasting.ended(CLEANUP, error)
+            self._group.error_log.ended(CLEANUP, error)
             return
         cast("Any", pending.waiter).add_done_callback(turned)

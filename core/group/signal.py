@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 
-class Advance:
+class AppliedSignal:
     """Lets tasks wait for the applied state to advance."""
 
     def __init__(self, make_future: Callable[[], asyncio.Future[None]]) -> None:

@@ -325,7 +325,7 @@ class TimeKeeper:
         try:
             pending = group.submitter.submit_nowait(command, 32, TICK_TIMEOUT_S)
         except QuorateError as error:
-            group.lasting.ended(WORK, error)
+            group.error_log.ended(WORK, error)
             return
         self._is_ticking = True
         done = partial(self._on_ticked, era, ms - self._monotonic_ms())
@@ -338,9 +338,9 @@ class TimeKeeper:
             return
         if (error := done.exception()) is not None:
             if self._term:
-                group.lasting.ended(WORK, error)  # the next round retries
+                group.error_log.ended(WORK, error)  # the next round retries
             return
-        group.lasting.succeeded(WORK)
+        group.error_log.succeeded(WORK)
         self._tick_index, _, answer = done.result()
         is_new_era = not results.is_failed(answer) and group.time.era != era
         if is_new_era:

@@ -47,7 +47,7 @@ class GroupTransport(Protocol):
     scheduler: Scheduler
     rng: random.Random
     own_loop: OwnLoop
-    lasting: PersistentErrors
+    error_log: PersistentErrors
 
     @property
     def once(self) -> IdempotentProposer: ...

@@ -18,7 +18,7 @@ from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.tombstones import Tombstones
-from quorate.core.machine.write_batch import STEPS, TOLD, WriteBatch
+from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS, WriteBatch
 
 _WIDE: Final = b"\x82\x1b"
 """How a record starts if its stamp takes eight bytes, as every stamp of a clock does."""
@@ -93,8 +93,8 @@ class TimestampedRecords:
             actual = [0, 0] if present is None else [present.version, present.mod_revision]
             if not (_has_no_value(present) if expected == NO_VALUE else expected == actual[0]):
                 return failed("compare_failed", actual)
-        if ns == TOLD and value is not None:
-            fx.agent_told = (*fx.agent_told, key)
+        if ns == AGENT_MESSAGES and value is not None:
+            fx.agent_messages = (*fx.agent_messages, key)
         revision = fx.next_revision()
         return [revision, *self.write(revision, ns, key, value, stamp)]
 
@@ -126,7 +126,7 @@ class TimestampedRecords:
                 )
             else:
                 create, version, lease, stamp = _stamp_over(row, proposed)
-            if lease or ns == TOLD or value is None:
+            if lease or ns == AGENT_MESSAGES or value is None:
                 return None
             version += 1
             record = encode_stamped(stamp, value)

@@ -16,7 +16,7 @@ from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TXN_READ_BYTES_MAX
 from quorate.core.machine.results import TOO_LARGE, Result
 from quorate.core.machine.store import KV
-from quorate.core.machine.write_batch import OPEN_RUNS, TOLD, WriteBatch
+from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS, WriteBatch
 
 
 class Transactions:
@@ -92,8 +92,8 @@ class Transactions:
         _, ns, key, value, lease = operation
         if ns == OPEN_RUNS:
             self._fx.agent_runs = (*self._fx.agent_runs, key)
-        elif ns == TOLD:
-            self._fx.agent_told = (*self._fx.agent_told, key)
+        elif ns == AGENT_MESSAGES:
+            self._fx.agent_messages = (*self._fx.agent_messages, key)
         return [self._kv.write(self._fx.revision, ns, key, value, lease)]
 
     def _delete(self, operation: list[Any]) -> Result:

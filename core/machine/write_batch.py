@@ -15,7 +15,7 @@ from quorate.core.machine.records import AgentDown, AgentRecord
 from quorate.core.machine.store import TABLES, Store
 
 EVENT_FIELDS: Final = 8
-TOLD: Final = "quorate.told"
+AGENT_MESSAGES: Final = "quorate.told"
 """The namespace of durable messages to agents. The agent runtime is notified of writes to it."""
 OPEN_RUNS: Final = "quorate.runs.open"
 """The namespace of unfinished runs. The agent runtime is notified of writes to it."""
@@ -46,9 +46,9 @@ class WriteBatch:
         "_put_many",
         "agent_changes",
         "agent_downs",
+        "agent_messages",
         "agent_runs",
         "agent_taken",
-        "agent_told",
         "carried_bytes",
         "events",
         "get",
@@ -90,8 +90,8 @@ class WriteBatch:
         """The queues that were changed, each with the IDs of the jobs that ended."""
         self.agent_changes: list[AgentChange] = []
         self.agent_downs: list[AgentDown] = []
-        self.agent_told: Sequence[str] = ()
-        """Keys of messages to agents that were written: see `TOLD`."""
+        self.agent_messages: Sequence[str] = ()
+        """Keys of messages to agents that were written: see `AGENT_MESSAGES`."""
         self.agent_runs: Sequence[str] = ()
         """Keys of runs that were written: see `OPEN_RUNS`."""
         self.agent_taken: Sequence[str] = ()
@@ -108,7 +108,7 @@ class WriteBatch:
         self.job_changes = {}
         self.agent_changes = []
         self.agent_downs = []
-        self.agent_told = ()
+        self.agent_messages = ()
         self.agent_runs = ()
         self.agent_taken = ()
 

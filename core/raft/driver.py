@@ -224,9 +224,9 @@ class RaftDriver:
         self.engine.membership.change_members(change, done)
         self.wake()
 
-    def found(self, configuration: Configuration, *, stand: bool) -> None:
-        """Bootstrap an empty log with a configuration. `stand` starts an election now."""
-        self.engine.bootstrap(configuration, campaign=stand)
+    def bootstrap(self, configuration: Configuration, *, campaign: bool) -> None:
+        """Bootstrap an empty log with a configuration. `campaign` starts an election now."""
+        self.engine.bootstrap(configuration, campaign=campaign)
         self.wake()
 
     def transfer(self, target: str | None, done: Done) -> None:

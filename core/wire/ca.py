@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
-Life = tuple[datetime, datetime]
+Validity = tuple[datetime, datetime]
 """A validity period: (from, until)."""
 Extensions = Iterable[tuple[x509.ExtensionType, bool]]
 """Extensions, each with its "critical" flag."""
@@ -32,14 +32,14 @@ class Authority:
     key: Key
 
     @classmethod
-    def new(cls, name: str, life: Life) -> Authority:
+    def new(cls, name: str, validity: Validity) -> Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         extensions = (
             (x509.BasicConstraints(ca=True, path_length=0), True),
             (_usage(authority=True), True),
             (x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False),
         )
-        draft = _draft(_name(name), key.public_key(), life, extensions).issuer_name(_name(name))
+        draft = _draft(_name(name), key.public_key(), validity, extensions).issuer_name(_name(name))
         return cls(draft.sign(key, hashes.SHA256()), key)
 
     @classmethod
@@ -56,7 +56,9 @@ class Authority:
             raise ValueError("the key does not match the certificate, or is neither ECDSA nor RSA")
         return cls(certificate, key)
 
-    def issue(self, host_id: str, names: Iterable[str], life: Life) -> tuple[x509.Certificate, Key]:
+    def issue(
+        self, host_id: str, names: Iterable[str], validity: Validity
+    ) -> tuple[x509.Certificate, Key]:
         """Issue a client and server certificate for a host, and for its admin API at `names`."""
         key = ec.generate_private_key(ec.SECP256R1())
         all_names = dict.fromkeys((x509.DNSName(host_id), *map(_alternative, names)))
@@ -69,12 +71,12 @@ class Authority:
             (x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False),
             (x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), False),
         )
-        return self._sign(_draft(_name(host_id), key.public_key(), life, extensions)), key
+        return self._sign(_draft(_name(host_id), key.public_key(), validity, extensions)), key
 
-    def renew(self, old: x509.Certificate, life: Life) -> x509.Certificate:
+    def renew(self, old: x509.Certificate, validity: Validity) -> x509.Certificate:
         """Reissue a certificate, even the CA's, with the same names and key for a new period."""
         extensions = [(one.value, one.critical) for one in old.extensions]
-        return self._sign(_draft(old.subject, old.public_key(), life, extensions))
+        return self._sign(_draft(old.subject, old.public_key(), validity, extensions))
 
     def has_signed(self, certificate: x509.Certificate) -> bool:
         try:
@@ -96,12 +98,12 @@ def pem_of(thing: x509.Certificate | Key) -> bytes:
 
 
 def _draft(
-    subject: x509.Name, key: CertificatePublicKeyTypes, life: Life, extensions: Extensions
+    subject: x509.Name, key: CertificatePublicKeyTypes, validity: Validity, extensions: Extensions
 ) -> x509.CertificateBuilder:
     draft = x509.CertificateBuilder().subject_name(subject).public_key(key)
     for extension, critical in extensions:
         draft = draft.add_extension(extension, critical)
-    draft = draft.not_valid_before(life[0]).not_valid_after(life[1])
+    draft = draft.not_valid_before(validity[0]).not_valid_after(validity[1])
     return draft.serial_number(x509.random_serial_number())
 
 

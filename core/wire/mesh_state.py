@@ -80,7 +80,7 @@ class MeshState:
         """Whether a peer has refused this host as removed since a link last came up."""
         self.sequence = 0
         """Incremented for every connection that this process dials, to identify stale ones."""
-        self._lasting = RepeatFilter()
+        self._repeat_filter = RepeatFilter()
         self.is_corked = False
         """Whether a read or a Raft turn is under way, which flushes at its end."""
         self._planned = False
@@ -88,7 +88,7 @@ class MeshState:
 
     def once(self, level: int, *what: object) -> int:
         """Return `level` for the first occurrence of a log line, and DEBUG for its repeats."""
-        return level if self._lasting.begins(what, self.clock.monotonic()) else logging.DEBUG
+        return level if self._repeat_filter.begins(what, self.clock.monotonic()) else logging.DEBUG
 
     @property
     def client_tls(self) -> ssl.SSLContext | None:

@@ -153,7 +153,7 @@ class AgentEngine:
             or effects.lease_changes
             or effects.agent_changes
             or effects.agent_downs
-            or effects.agent_told
+            or effects.agent_messages
             or effects.agent_runs
         ):
             self._dispatch(effects)
@@ -169,7 +169,7 @@ class AgentEngine:
         changes, downs, message_keys = (
             effects.agent_changes,
             effects.agent_downs,
-            effects.agent_told,
+            effects.agent_messages,
         )
         if changes:
             for _, record, _ in changes:

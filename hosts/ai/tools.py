@@ -70,8 +70,8 @@ def tools_of(cls: type[Agent], name: str, *methods: str) -> AgentTools:
 
 def as_tool(proxy: Any, method: str, function: Callable[..., Any]) -> Tool[Any]:
     """Wrap an agent method as a tool. The model sees its signature, docstring and errors."""
-    said_s = getattr(function, OPTIONS, {}).get("timeout") or 0
-    timeout_s = None if getattr(function, DURABLE, False) else CALL_S + said_s
+    requested_s = getattr(function, OPTIONS, {}).get("timeout") or 0
+    timeout_s = None if getattr(function, DURABLE, False) else CALL_S + requested_s
 
     async def call(*args: Any, **kwargs: Any) -> Any:
         id_ = fitting_id(request_id.get())

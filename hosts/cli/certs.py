@@ -27,14 +27,14 @@ from quorate.hosts.settings.config import check_host_id
 try:
     from cryptography import x509
 
-    from quorate.core.wire.ca import Authority, Key, Life, pem_of
+    from quorate.core.wire.ca import Authority, Key, Validity, pem_of
 except ImportError as missing:
     raise UsageError(
         'quorate certs needs an extra: in a checkout of quorate, run pip install ".[tls]"'
     ) from missing
 
 CA: Final = "ca"
-LIFE_DAYS_MAX: Final = 36_500
+VALIDITY_DAYS_MAX: Final = 36_500
 EARLY: Final = timedelta(hours=1)
 """Certificates are backdated by this much, because other machines' clocks may be behind."""
 LOOPBACK: Final = ("127.0.0.1", "::1")
@@ -47,9 +47,9 @@ def run(args: argparse.Namespace) -> int:
     """Run the subcommand and return the exit code."""
     for option in ("days", "within"):
         days = getattr(args, option, None)
-        if days is not None and not 0 < days <= LIFE_DAYS_MAX:
+        if days is not None and not 0 < days <= VALIDITY_DAYS_MAX:
             raise UsageError(
-                f"--{option} is {days:g}: it must be above 0 and at most {LIFE_DAYS_MAX}"
+                f"--{option} is {days:g}: it must be above 0 and at most {VALIDITY_DAYS_MAX}"
             )
     folder = Path(args.dir)
     try:
@@ -65,13 +65,13 @@ def _init(folder: Path, args: argparse.Namespace) -> Made:
     _require_new(folder, CA)
     folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
     name = f"quorate authority {os.urandom(4).hex()}"
-    authority = Authority.new(name, _life(timedelta(args.days)))
+    authority = Authority.new(name, _validity(timedelta(args.days)))
     return {CA: (authority.certificate, authority.key)}
 
 
 def _host(folder: Path, args: argparse.Namespace) -> Made:
     authority, made = _authority(folder), Made()
-    life = _life(timedelta(args.days), authority)
+    validity = _validity(timedelta(args.days), authority)
     others = _signed(folder, authority)
     for id_ in map(check_host_id, args.ids):
         if id_ == CA:
@@ -85,7 +85,7 @@ def _host(folder: Path, args: argparse.Namespace) -> Made:
         for other, certificate in others.items():
             if any(id_ in one.names for one in certificates(pem_of(certificate))):
                 raise UsageError(f"{other}.pem names {id_} too: host {other} could pose as it")
-        made[id_] = authority.issue(id_, (*names, *LOOPBACK), life)
+        made[id_] = authority.issue(id_, (*names, *LOOPBACK), validity)
     return made
 
 
@@ -101,14 +101,14 @@ def _renew(folder: Path, args: argparse.Namespace) -> Made:
             continue
         as_before = max(EARLY, ends - old.not_valid_before_utc - EARLY)
         length = timedelta(args.days) if args.days else as_before
-        new = authority.renew(old, _life(length, None if id_ == CA else authority))
+        new = authority.renew(old, _validity(length, None if id_ == CA else authority))
         if id_ == CA:
             authority = Authority(new, authority.key)
         made[id_] = (new, None)
     return made
 
 
-def _life(length: timedelta, under: Authority | None = None) -> Life:
+def _validity(length: timedelta, under: Authority | None = None) -> Validity:
     """Return a validity period. It may extend past the CA's, because the CA can be renewed."""
     now = datetime.now(UTC)
     if under is not None and under.certificate.not_valid_after_utc <= now:

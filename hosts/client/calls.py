@@ -126,7 +126,7 @@ class RemoteCalls:
         self._lines: dict[str, deque[_Held]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(
-            self._now, link.rng.random, lambda: link.closed, transport.lasting, link.timeout_s
+            self._now, link.rng.random, lambda: link.closed, transport.error_log, link.timeout_s
         )
         self._held = self._held_bytes = 0
         self._telling: set[asyncio.Future[Any]] = set()

@@ -123,7 +123,7 @@ class RemoteShare(Consumers):
 
     async def _run(self) -> None:
         what = f"the consumer group {self._name!r} of topic {self._topic!r}"
-        with self._groups.transport.lasting.retries(what) as failed:
+        with self._groups.transport.error_log.retries(what) as failed:
             while not self.is_stopped and (not self._is_settled or self._wanted):
                 try:
                     await (self._wait() if self._is_settled else self._round())

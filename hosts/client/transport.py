@@ -46,8 +46,8 @@ class RemoteTransport:
         self.rng = link.rng
         self.own_loop = link.own_loop
         self.once = IdempotentProposer(self, self._forget)
-        self.lasting = PersistentErrors(self.clock.monotonic, lambda: True)
-        self.lasting.report = partial(log.warning, "%s")
+        self.error_log = PersistentErrors(self.clock.monotonic, lambda: True)
+        self.error_log.report = partial(log.warning, "%s")
         self.large = LargeValueTransfer(self)
         self._has_time_in = -1
         """The value of `group_changes` when a host last confirmed that there is cluster time."""

@@ -56,7 +56,7 @@ class Compactor:
                 await self._rewriting
 
     async def _run(self) -> None:
-        lasting, checks = self._claims.group.lasting, Counter[str]()
+        error_log, checks = self._claims.group.error_log, Counter[str]()
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
             try:
@@ -66,11 +66,11 @@ class Compactor:
                     async with self._lock(LOCK_TTL_S, wait=False):
                         await self._rewrite(due)
                     checks.clear()
-                lasting.succeeded(WORK)
+                error_log.succeeded(WORK)
             except Held:
                 continue
             except QuorateError as error:
-                lasting.ended(WORK, error, every_s=RETRY_AFTER_S)
+                error_log.ended(WORK, error, every_s=RETRY_AFTER_S)
                 await asyncio.sleep(RETRY_AFTER_S)
 
     async def compact(self, timeout_s: float) -> list[dict[str, Any]]:

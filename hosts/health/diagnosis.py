@@ -203,7 +203,7 @@ LOW_RATIO: Final = 0.1
 ENOUGH_BYTES: Final = 10 << 30
 """This much free space is never reported as low, unless compaction needs more."""
 CLOCK_APART_S: Final = 5.0
-LASTING_ERRORS_SHOWN: Final = 3
+PERSISTENT_ERRORS_SHOWN: Final = 3
 QUEUES_SHOWN: Final = 3
 
 CRITICAL: Final = ("out_of_service", "no_member", "no_quorum", "no_leader")
@@ -271,7 +271,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
         for host, report in sorted(found.reports.items()):
             problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
-            problems += _of_lasting_errors(host, report)
+            problems += _of_persistent_errors(host, report)
         problems += _of_rollbacks(found)
         problems += _of_stores(found)
         problems += _of_request_ids(found)
@@ -533,14 +533,14 @@ def _of_certificates(host: str, report: Report) -> Iterator[DetectedProblem]:
             yield DetectedProblem("certificate", [host], what, remedy, about["problem"])
 
 
-def _of_lasting_errors(host: str, report: Report) -> Iterator[DetectedProblem]:
-    shown = report.get("lasting_errors", [])[:LASTING_ERRORS_SHOWN]
+def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem]:
+    shown = report.get("lasting_errors", [])[:PERSISTENT_ERRORS_SHOWN]
     remedy = "It is retried automatically. Fix the cause that the error names."
     for one in shown:
         what = f"{one['what']} has been failing on host {host} for {_span(one['for_s'])}"
         yield DetectedProblem("lasting_error", [host], what, remedy, one["error"].rstrip("."))
     if more := report.get("lasting_errors_count", 0) - len(shown):
-        what = f"host {host} has {_count(more, 'more lasting error')}"
+        what = f"host {host} has {_count(more, 'more error_log error')}"
         yield DetectedProblem("lasting_error", [host], what, "The log of that host names each one.")
 
 

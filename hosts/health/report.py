@@ -24,7 +24,7 @@ from quorate.hosts.runtime.runtime import Runtime
 # --------------------------------------------------------------------------------------------------
 # Builds a host's own health report.
 
-LASTING_ERRORS_MAX: Final = 20
+PERSISTENT_ERRORS_MAX: Final = 20
 """A report lists the oldest ones, and counts all."""
 
 
@@ -32,7 +32,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
     """Return `Host.status()` together with the other fields that the health check needs."""
     stores = runtime.stores
     peers = runtime.replication.lag() if status["in_service"] else {}
-    lasting = sorted(runtime.group.lasting.current(), key=lambda one: -one["for_s"])
+    error_log = sorted(runtime.group.error_log.current(), key=lambda one: -one["for_s"])
     return {
         **status,
         "at": runtime.clock.wall(),
@@ -51,8 +51,8 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "store_peers": peers,
         "store_owners": _store_owners(runtime),
         "waits_for_copies": runtime.bootstrap.waits_for_copies(),
-        "lasting_errors": lasting[:LASTING_ERRORS_MAX],
-        "lasting_errors_count": len(lasting),
+        "lasting_errors": error_log[:PERSISTENT_ERRORS_MAX],
+        "lasting_errors_count": len(error_log),
     }
 
 
@@ -117,7 +117,7 @@ class Details:
         """
         now = self._runtime.clock.monotonic()
         if (age_s := now - self._probed_at) >= LOAD_KEPT_S:
-            self._probe = self._probe or self._runtime.seams.make_probe()
+            self._probe = self._probe or self._runtime.dependencies.make_probe()
             reading, self._probed_at = self._probe(), now
             cpu = max(reading.cpu_machine, reading.cpu_process) if age_s < LOAD_STALE_S else None
             self._load = {"cpu": cpu, "memory": reading.memory}

@@ -103,7 +103,7 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
         "partition": runtime.partition.statistics(),
         "replication": {"peers": runtime.replication.lag()},
         "disk": runtime.disk.statistics() | runtime.compactor.statistics(),
-        "lasting": runtime.group.lasting.statistics(),
+        "lasting": runtime.group.error_log.statistics(),
         "overload": {
             "lines": {name: line.statistics() for name, line in lines.items()},
             "breaker_refused_total": runtime.agents.parts.calls.breakers.refused,

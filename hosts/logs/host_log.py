@@ -32,7 +32,7 @@ class HostLog:
         self._host_id, self._clock, self._scheduler = host_id, clock, scheduler
         self._events: deque[Event] = deque(maxlen=EVENTS_KEPT)
         self._families: dict[str, LogThrottle[Event]] = {}
-        self._lasting = RepeatFilter()
+        self._repeat_filter = RepeatFilter()
         self._number = 0
         self._closed = False
 
@@ -52,7 +52,7 @@ class HostLog:
         `same` identifies a lasting condition, whose repeated reports are dropped.
         """
         if self._closed or not (
-            same is None or self._lasting.begins(same, self._clock.monotonic())
+            same is None or self._repeat_filter.begins(same, self._clock.monotonic())
         ):
             return
         family = kind.partition(".")[0]

@@ -280,7 +280,9 @@ class Bootstrap:
     def _begin(self, configuration: Configuration) -> None:
         """Start the log with the group's first configuration, and offer it to the other hosts."""
         assert self._driver is not None
-        self._driver.found(configuration, stand=min(self._peers, default="") == self._host_id)
+        self._driver.bootstrap(
+            configuration, campaign=min(self._peers, default="") == self._host_id
+        )
         for member in configuration.members:
             self._offer(member.id)
         self._evaluate()

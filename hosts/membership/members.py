@@ -282,7 +282,7 @@ class Members:
     async def announce(self, address: str) -> None:
         """Announce this host's new address, and retry until the group has recorded it."""
         while (own := self.get(self._me)) is not None and own.address != address:
-            with self._group.lasting.attempt("the announcement of this host's address"):
+            with self._group.error_log.attempt("the announcement of this host's address"):
                 if self._group.leader is None:
                     await self._tell_everybody(address)
                 else:
@@ -314,7 +314,7 @@ class Members:
                 await self.announce(moved_to)
             moved, self._moved = self._moved, {}
             for peer, address in {**runtime.book.found(), **moved}.items():
-                with self._group.lasting.attempt(f"the update of the address of host {peer}"):
+                with self._group.error_log.attempt(f"the update of the address of host {peer}"):
                     await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
             await asyncio.sleep(CHECK_S)
 

@@ -203,7 +203,7 @@ class Classes:
         known = self._by_class.get(cls)
         if known is not None:
             return known
-        found = look_at(cls, self._base)
+        found = inspect_class(cls, self._base)
         self._drop_inherited(found.kinds)
         self._check_former_kinds(found)
         other = self._by_kind.get(found.kind)
@@ -292,7 +292,7 @@ def _same(one: type[Any], other: type[Any]) -> bool:
     return (one.__module__, one.__qualname__) == (other.__module__, other.__qualname__)
 
 
-def look_at(cls: object, base: Base) -> AgentClass:
+def inspect_class(cls: object, base: Base) -> AgentClass:
     """Validate a class and build its method table. Raises `UsageError`."""
     if not (inspect.isclass(cls) and issubclass(cls, base.cls)) or cls is base.cls:
         raise UsageError(f"{cls!r} is not a subclass of quorate.Agent")

@@ -96,6 +96,6 @@ class AgentContext:
     settings: AgentSettings = AgentSettings()
 
     @property
-    def lasting(self) -> PersistentErrors:
+    def error_log(self) -> PersistentErrors:
         """Where background loops report the errors that they retry."""
-        return self.group.lasting
+        return self.group.error_log

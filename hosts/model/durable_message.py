@@ -68,7 +68,7 @@ def hook_of(key: str, message: DurableMessage) -> str:
     return HOOKS.get(message.method, "") if key.split("*")[1].startswith("on_") else ""
 
 
-def read_told(data: bytes) -> DurableMessage | None:
+def read_message(data: bytes) -> DurableMessage | None:
     """Decode a stored message. Returns None once it has been handled."""
     row: Any = read_stamped(data)[1]
     return None if row is None else DurableMessage(*codec.loads(row)[: len(DurableMessage._fields)])
@@ -76,7 +76,7 @@ def read_told(data: bytes) -> DurableMessage | None:
 
 def waits(data: bytes) -> bool:
     """Whether a record holds a message that is to be handled."""
-    message = read_told(data)
+    message = read_message(data)
     return message is not None and not message.why
 
 

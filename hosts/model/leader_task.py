@@ -39,7 +39,7 @@ class LeaderTask:
 
     def _on_not_leading(self) -> None:
         while self._failing:
-            self._context.lasting.succeeded(self._failing.pop())
+            self._context.error_log.succeeded(self._failing.pop())
 
     def on_beat(self) -> None:
         if not self._group.leads:
@@ -65,11 +65,11 @@ class LeaderTask:
         try:
             done = await work
         except QuorateError as error:
-            self._context.lasting.failed(what, error)
+            self._context.error_log.failed(what, error)
             if len(self._failing) < FAILING_ITEMS_MAX:
                 self._failing.add(what)
             return None
-        self._context.lasting.succeeded(what)
+        self._context.error_log.succeeded(what)
         self._failing.discard(what)
         return done
 

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import Stopped
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.hosts.partition.reconciliation import (
     OVERWRITTEN,
     ChangedKeys,
@@ -98,7 +98,7 @@ class Partition:
         self._positions: deque[tuple[float, Vector]] = deque()
         self._apart: dict[str, PartitionPositions] = {}
         self._met: deque[Diverged] = deque(maxlen=CHANGED_KEYS_MAX)
-        self._notification = Advance(make_future)
+        self._notification = AppliedSignal(make_future)
         self._timer: Timer | None = None
         self._stopped = self._calm = False
         self._reports_total = 0

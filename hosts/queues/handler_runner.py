@@ -243,7 +243,7 @@ class Worker:
         try:
             with self._renewing(job, stage):
                 return "finish", await with_retries(
-                    transport.lasting, what, partial(transport.large.upload, result)
+                    transport.error_log, what, partial(transport.large.upload, result)
                 )
         except UsageError as error:
             return "give up", _text(error)

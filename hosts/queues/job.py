@@ -45,7 +45,7 @@ class QueueRef(NamedTuple):
     async def wait_for_value(self, shown: Shown) -> Shown:
         """Like `with_value`, but wait while the cluster is unavailable."""
         what = f"loading a large job of queue {self.name!r}"
-        return await with_retries(self.transport.lasting, what, partial(self.with_value, shown))
+        return await with_retries(self.transport.error_log, what, partial(self.with_value, shown))
 
     async def current(
         self, read: Callable[[], Awaitable[Shown]], load: Callable[[Shown], Awaitable[Shown]]

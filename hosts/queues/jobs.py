@@ -363,7 +363,7 @@ class Jobs:
         if stored is None or stored[0].status == "failed":
             what = f"the wait for a job of queue {queue!r}"
             await with_retries(
-                group.lasting, what, lambda: group.read_point("linearizable", CALL_S)
+                group.error_log, what, lambda: group.read_point("linearizable", CALL_S)
             )
             group.check_running()
             stored = self._find(queue, id_)

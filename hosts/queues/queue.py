@@ -380,7 +380,7 @@ class Queue(Generic[T]):
         if self._unsaid:
             transport, what = self._transport, f"the declaration of queue {self.name!r}"
             await with_retries(
-                transport.lasting, what, lambda: self._declare_rules(transport.seconds(None))
+                transport.error_log, what, lambda: self._declare_rules(transport.seconds(None))
             )
 
     async def work(

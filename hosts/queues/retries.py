@@ -15,13 +15,13 @@ AGAIN_S: Final = 0.1
 
 
 async def with_retries(
-    lasting: PersistentErrors, what: str, attempt: Callable[[], Awaitable[T]]
+    error_log: PersistentErrors, what: str, attempt: Callable[[], Awaitable[T]]
 ) -> T:
     """Repeat `attempt` until the cluster answers, or until this host or client has stopped.
 
     `what` names the work in the report of a lasting error.
     """
-    with lasting.retries(what) as failed, OutcomeTracker() as outcome:
+    with error_log.retries(what) as failed, OutcomeTracker() as outcome:
         while True:
             try:
                 return await attempt()

@@ -282,7 +282,7 @@ class Workers:
                 take = take._replace(taker=self.new_id(), mode=job_commands.FIRST)
 
         what = f"the {'update' if reports else 'claim'} of a job of queue {queue!r}"
-        return await with_retries(self._transport.lasting, what, attempt)
+        return await with_retries(self._transport.error_log, what, attempt)
 
     def send(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
@@ -308,7 +308,7 @@ class Workers:
         reports: list[Report] = [(job["id"], job["token"], "release", None) for job in jobs]
         try:
             await with_retries(
-                self._transport.lasting,
+                self._transport.error_log,
                 f"the release of a job of queue {queue!r}",
                 lambda: self.send(CALL_S, queue, reports, None),
             )
@@ -329,7 +329,7 @@ class Workers:
             return self.source.settle(CALL_S, queue, id_, token, how)
 
         await with_retries(
-            self._transport.lasting, f"the update of a job of queue {queue!r}", attempt
+            self._transport.error_log, f"the update of a job of queue {queue!r}", attempt
         )
 
     def _hold(self, key: tuple[str, str, int], place: IsolationSlot, ttl_s: float) -> None:

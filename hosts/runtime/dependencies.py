@@ -1,7 +1,7 @@
 """The injection points for a host's clock, randomness, network and disk.
 
-Tests and the simulator replace them by setting `host.seams` before `start`. Later changes have no
-effect.
+Tests and the simulator replace them by setting `host.dependencies` before `start`. Later changes
+have no effect.
 """
 
 from __future__ import annotations

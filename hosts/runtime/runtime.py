@@ -23,9 +23,9 @@ from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.leases import Leases
 from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.group.registry import Registry
-from quorate.core.group.request_id_expiry import RequestKeeper
+from quorate.core.group.request_id_expiry import RequestIdExpiry
 from quorate.core.group.rpc import URGENT
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.time_keeper import TimeKeeper
 from quorate.core.machine.write_batch import EVENT_FIELDS, TOPICS
@@ -102,7 +102,7 @@ class Runtime(Hooks):
         folder: DataFolder,
         loop: asyncio.AbstractEventLoop,
         on_fatal: OnFatal,
-        seams: HostDependencies | None = None,
+        dependencies: HostDependencies | None = None,
     ) -> None:
         self.host_id = host_id
         self.settings = settings
@@ -111,14 +111,14 @@ class Runtime(Hooks):
             folder.distrust(RESTORED)
         self.configuration = Configuration()
         self.own_loop = OwnLoop(loop, f"host {host_id!r}")
-        self.changes = Advance(self.own_loop.create_future)
+        self.changes = AppliedSignal(self.own_loop.create_future)
         """Notified when the leader or the members change."""
         self.driver: RaftDriver | None = None
         self._on_fatal = on_fatal
         self.loop = loop
-        self.seams = seams or HostDependencies()
-        self.clock: Clock = self.seams.clock
-        self._rng = self.seams.rng
+        self.dependencies = dependencies or HostDependencies()
+        self.clock: Clock = self.dependencies.clock
+        self._rng = self.dependencies.rng
         self._quiet = False
         self.hand_over_stores: Callable[[], Awaitable[None]] | None = None
         """Run by `close` after the agents' last store update, while the links are still up."""
@@ -130,7 +130,7 @@ class Runtime(Hooks):
         self.reporter = Reporter(host_id, self.host_log)
         later = loop.call_later
         self.bootstrap = Bootstrap(
-            host_id, settings, folder, self.clock, later, self.seams.fresh_bytes
+            host_id, settings, folder, self.clock, later, self.dependencies.fresh_bytes
         )
         self.own_address = OwnAddress(host_id, settings, folder.path)
         self.mesh = self._make_mesh(listen)
@@ -154,7 +154,7 @@ class Runtime(Hooks):
         self.group.reads.why_no_leader = self.bootstrap.waits_for_copies
         self.group.submitter.proposer.why_no_leader = self.bootstrap.waits_for_copies
         self.keeper = LeaseKeeper(self.group)
-        self.request_keeper = RequestKeeper(self.group)
+        self.request_keeper = RequestIdExpiry(self.group)
         self.time_keeper = TimeKeeper(self.group, self._members_to_compare)
         self.leases = Leases(
             self.group,
@@ -177,7 +177,7 @@ class Runtime(Hooks):
         self._malformed: MalformedMessage | None = None
         """Set if the Raft message that is being handled turns out to be malformed."""
         self.stores = Stores(self)
-        self.group.lasting.report = self.stores.on_problem
+        self.group.error_log.report = self.stores.on_problem
         self.caches = Caches(self.group, self.leases, self.stores.key_versions)
         self.replication = PartitionStores(self, self.stores)
         self.partition = self.replication.partition
@@ -190,7 +190,7 @@ class Runtime(Hooks):
         )
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
         self._waking: Waker | None = None
-        copies = self.seams.make_copies(folder, self.stores)
+        copies = self.dependencies.make_copies(folder, self.stores)
         self.backups = BackupHandler(self, self.stores, self.agents.parts.states.pause, copies)
         self.stall_monitor = StallMonitor(self)
         self._leader_check: LeaderCheck | None = None
@@ -226,7 +226,7 @@ class Runtime(Hooks):
                 self.book.admit(peer, about)
             return was_removed(journal, peer, about)
 
-        return self.seams.open_mesh(
+        return self.dependencies.open_mesh(
             host_id=self.host_id,
             cluster_id=settings.cluster,
             listen=listen,
@@ -308,7 +308,7 @@ class Runtime(Hooks):
         for peer in self.mesh.peers:
             if self.mesh.is_up(peer):
                 self.driver.on_peer(peer, up=True)
-        self._waking = self.seams.make_waking(self.loop, self._on_woke)
+        self._waking = self.dependencies.make_waking(self.loop, self._on_woke)
         self.digests.start()
         self.request_keeper.start()
         if settings.command_version_max is not None:
@@ -604,6 +604,6 @@ def _agent_context(host: Runtime) -> AgentContext:
         cut_off=host.stores.cut_off,
         on_problem=host.stores.on_problem,
         cache=host.caches.open,
-        probe=host.seams.make_probe(),
+        probe=host.dependencies.make_probe(),
         settings=agent_settings_of(settings),
     )

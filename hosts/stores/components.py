@@ -11,7 +11,7 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.ports import HostReport
-from quorate.consistency.ring.rebalancer import Mover, MoverConfig, MoverHooks
+from quorate.consistency.ring.rebalancer import Rebalancer, RebalancerConfig, RebalancerHooks
 from quorate.consistency.store.context import StoreContext, StoreDependencies
 from quorate.consistency.store.stores import HostStores
 from quorate.core.clock import Clock, Scheduler
@@ -51,12 +51,12 @@ class StoreHost(Protocol):
     @property
     def configuration(self) -> Configuration: ...
     @property
-    def seams(self) -> HostDependencies: ...
+    def dependencies(self) -> HostDependencies: ...
 
     def on_fatal(self, error: BaseException) -> None: ...
 
 
-class StoreNotifier(MoverHooks):
+class StoreNotifier(RebalancerHooks):
     """The callbacks through which the components report events and send messages."""
 
     def send(self, peer: str, message: dict[str, Any], bulk: bool) -> bool:
@@ -96,12 +96,12 @@ class StoreParts:
         self.plane.attach(self.replica)
         self.exchange = Exchange(self.replica, **common)
         gone_s = settings.store_dead_after_s
-        self.mover = Mover(
+        self.mover = Rebalancer(
             host_id=host.host_id,
             data=self.replica,
             exchange=self.exchange,
             hooks=stores,
-            config=MoverConfig(dead_after_s=gone_s),
+            config=RebalancerConfig(dead_after_s=gone_s),
             **common,
         )
         self.replica.whole = self.mover.ready

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from quorate.consistency.merkle.exchange import Exchange, Report
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
-from quorate.consistency.ring.rebalancer import Mover
+from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.context import StoreDependencies, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
@@ -96,7 +96,7 @@ class Stores(StoreNotifier):
         return self._opened().exchange
 
     @property
-    def mover(self) -> Mover:
+    def mover(self) -> Rebalancer:
         return self._opened().mover
 
     @property
@@ -135,7 +135,7 @@ class Stores(StoreNotifier):
             found = self._open = StoreParts(self, host)
             if self.watcher is not None:
                 found.plane.watcher = self.watcher
-                found.exchange.told = self.watcher.on_exchange
+                found.exchange.on_report = self.watcher.on_exchange
             self._take_members(host.configuration)
             self._check_now()
             found.replica.start()
@@ -159,7 +159,7 @@ class Stores(StoreNotifier):
             rtt_s=host.mesh.rtt,
             strong_holders=self._strong_holders,
             cut_off=self.cut_off,
-            fresh_bytes=host.seams.fresh_bytes,
+            fresh_bytes=host.dependencies.fresh_bytes,
             make_future=host.loop.create_future,
             on_problem=self.on_problem,
             on_fatal=host.on_fatal,
@@ -253,7 +253,8 @@ class Stores(StoreNotifier):
         self._checked_at = machine.revision
         try:
             if self._catalog_changed:  # a scan sorts all unflushed keys of the group
-                stores.request_handler.look()  # first: a new ring needs the replica counts
+                # First, because a new ring needs the replica counts.
+                stores.request_handler.refresh_definitions()
                 self._catalog_changed = False
         except QuorateError as error:
             self.on_problem(str(error))
@@ -303,7 +304,7 @@ class Stores(StoreNotifier):
     async def _write_ring(self, ring: Ring, revision: int) -> None:
         """Write the ring, if its record still has the revision on which the proposal was based."""
         try:
-            with self._host.group.lasting.attempt("the assignment of store keys to hosts"):
+            with self._host.group.error_log.attempt("the assignment of store keys to hosts"):
                 if revision:
                     await self._kv.cas(RING_KEY, ring.to_plain(), revision=revision)
                 else:
@@ -329,7 +330,7 @@ class Stores(StoreNotifier):
         """Retry until the group knows. Until then the keys are refused, not shown as missing."""
         plane, recorded = self.parts.plane, False
         while not recorded and not self._stopped:
-            with self._host.group.lasting.attempt("the recording of lost store keys"):
+            with self._host.group.error_log.attempt("the recording of lost store keys"):
                 await plane.losses.record(hosts, plane.replica.hlc.now(0))
                 recorded = True
             await asyncio.sleep(BEAT_S)  # also lets the other hosts apply the record

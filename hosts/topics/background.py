@@ -125,9 +125,9 @@ class BackgroundWork:
             pause_s = 0.0
             try:
                 await work(*names)
-                self.context.lasting.succeeded(what)
+                self.context.error_log.succeeded(what)
             except Exception as error:
-                self.context.lasting.failed(what, error)
+                self.context.error_log.failed(what, error)
                 pause_s = TROUBLE_S if isinstance(error, Unavailable) else PROBLEM_S
             if pause_s:
                 self._asked.add(background_job)

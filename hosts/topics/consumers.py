@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from quorate.core.errors import Compacted, QuorateError
 from quorate.core.group.crash_isolation import Suspects
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
 from quorate.hosts.queues.handler_runner import CLEAN_UP_S, GRACE_S
@@ -43,7 +43,7 @@ class GroupMember(Protocol):
     """A member of the group."""
 
     retry: Retry
-    notification: Advance
+    notification: AppliedSignal
 
     @property
     def is_busy(self) -> bool: ...
@@ -89,7 +89,7 @@ class Consumers(ABC):
         """Like `failed`, these are not committed yet."""
         self.is_leaving = False
         self._is_settled = True
-        self.notification = Advance(process.transport.own_loop.create_future)
+        self.notification = AppliedSignal(process.transport.own_loop.create_future)
 
     @property
     @abstractmethod

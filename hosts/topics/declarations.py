@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.durable_message import retry_fields
@@ -79,7 +79,7 @@ class PendingDeclarations:
         self._classes: dict[str, AgentClass] = {}
         self._events_from = 0
         self._declared_classes: set[type[Any]] = set()
-        self.notification = Advance(background.group.own_loop.create_future)
+        self.notification = AppliedSignal(background.group.own_loop.create_future)
 
     def options(self, topic: str, options: dict[str, float]) -> None:
         for name, value in options.items():

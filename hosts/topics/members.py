@@ -12,7 +12,7 @@ from typing import Any
 from quorate.core import tracing
 from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.retry import Retry
 from quorate.hosts.topics.attempts import Failure
 from quorate.hosts.topics.consumers import Consumers
@@ -60,7 +60,7 @@ class Member:
         self._task: asyncio.Task[Any] | None = None
         self._handler: asyncio.Task[Any] | None = None
         self._is_asking = self._is_left = self._is_interrupted = False
-        self.notification = Advance(self._transport.own_loop.create_future)
+        self.notification = AppliedSignal(self._transport.own_loop.create_future)
         if share.first is None:
             share.first = first
         share.check_soon()

@@ -22,7 +22,7 @@ from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.machine import results
 from quorate.core.tuples import maker
 from quorate.hosts.model.batching import Batcher, BatchLimits
@@ -79,7 +79,7 @@ class Publisher:
         self._may_pack = False
         self._waiting_publishes = OrderedDict[object, None]()
         """The publishes that wait for the definition of the topics' store, oldest first."""
-        self._wait_ended = Advance(self._group.own_loop.create_future)
+        self._wait_ended = AppliedSignal(self._group.own_loop.create_future)
 
     @cached_property
     def _store(self) -> StoreComponents:

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple, TypedDict
 from quorate.core import codec
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
 from quorate.core.group.crash_isolation import TIMER_SLACK_S, Suspects
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.retry import Retry
@@ -94,7 +94,7 @@ class _Absent:
 
     def __init__(self, retry: Retry, taken: list[tuple[int, bytes | None]]) -> None:
         self.retry, self._taken = retry, taken
-        self.notification = Advance(asyncio.Future)
+        self.notification = AppliedSignal(asyncio.Future)
 
     def take(self, position: int, given: Row | Compacted) -> None:
         self._taken.append((position, given.encode() if isinstance(given, Row) else None))

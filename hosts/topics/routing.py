@@ -20,7 +20,7 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
-from quorate.core.machine.write_batch import TOLD, AgentChange
+from quorate.core.machine.write_batch import AGENT_MESSAGES, AgentChange
 from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, waits
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_name
@@ -179,7 +179,7 @@ class Router:
         if self._is_behind(line, log.floor):
             message = message._replace(why=f"it is {BEHIND_MESSAGES_MAX} messages behind its topic")
             writes.append(commands.put(dead_key(message, key), codec.dumps([0, b""]), ns=DEAD))
-        return [*writes, commands.put(key, codec.dumps([0, message.encode()]), ns=TOLD)]
+        return [*writes, commands.put(key, codec.dumps([0, message.encode()]), ns=AGENT_MESSAGES)]
 
     def _is_behind(self, line: str, floor: int) -> bool:
         """Return whether an agent's queue is too far behind. The scan runs only periodically."""
@@ -188,7 +188,9 @@ class Router:
         self._sent_counts[line] += 1
         if not self._sent_counts[line] % CHECK_EVERY and line not in self._behind:
             kept = f"{line}{floor + 1:016x}"
-            older = takewhile(lambda one: one.key < kept, self._group.machine.kv_rows(line, TOLD))
+            older = takewhile(
+                lambda one: one.key < kept, self._group.machine.kv_rows(line, AGENT_MESSAGES)
+            )
             waiting = (one for one in older if waits(one.value))
             if any(islice(waiting, BEHIND_MESSAGES_MAX, None)):
                 self._behind.add(line)
@@ -205,19 +207,19 @@ class Router:
         wanted = machine.kv_get(key, rows.NAMESPACE)
         if wanted is None or not self._group.leads:
             return
-        if not any(waits(one.value) for one in machine.kv_rows(f"{name}*t", TOLD)):
+        if not any(waits(one.value) for one in machine.kv_rows(f"{name}*t", AGENT_MESSAGES)):
             same = commands.compare(key, "mod", "=", wanted.mod_revision, rows.NAMESPACE)
             await self._background.write([same], [rows.delete(key)])
             return
         if machine.agent(name) is None:
             async with self._starting:
-                what, lasting = (
+                what, error_log = (
                     f"the start of topic handler {name!r}",
-                    self._background.context.lasting,
+                    self._background.context.error_log,
                 )
                 try:
                     await self._start(codec.loads(wanted.value), name)
-                    lasting.succeeded(what)
+                    error_log.succeeded(what)
                 except QuorateError as error:  # its messages eventually become dead letters
-                    lasting.failed(what, error)
+                    error_log.failed(what, error)
         self._background.within(CHECK_S, self._bring_up, name)

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.core.errors import Compacted, Unavailable, UsageError
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
@@ -54,7 +54,7 @@ class Reader:
         self._group, self._logs, self._early = background.group, logs, early
         self._topic, self._pattern = topic, Pattern(pattern)
         self._position, self._ahead = place
-        self._notification = Advance(background.group.own_loop.create_future)
+        self._notification = AppliedSignal(background.group.own_loop.create_future)
         self._waiter: Waiter | None = None
         self._count = 0
 

@@ -39,7 +39,7 @@ class Shop(quorate.Cluster):
 
     def make(self, host_id, **more):
         host = super().make(host_id, dial=self.links.dial(host_id), **more)
-        host.seams = replace(host.seams, faults=self.disks[host_id])
+        host.dependencies = replace(host.dependencies, faults=self.disks[host_id])
         return host
 
     async def ready(self, timeout=120):

@@ -33,7 +33,7 @@ class Recorder(Agent):
 class SlowDiskHost(Host):
     async def start(self) -> None:
         disk = SwitchedFaults()
-        self.seams = replace(self.seams, faults=disk)
+        self.dependencies = replace(self.dependencies, faults=disk)
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGUSR1, setattr, disk, "delay_s", SYNC_S)
         loop.add_signal_handler(signal.SIGUSR2, setattr, disk, "delay_s", 0.0)

@@ -28,8 +28,8 @@ INTERNAL = {
     "Cluster": "prepare",
     "FailedMessage": "encoded",
     "Handle": "empty fresh",
-    "Host": "configuration driver group machine mesh on_forked replicated runtime seams stores "
-    "wait_until",
+    "Host": "configuration dependencies driver group machine mesh on_forked replicated runtime "
+    "stores wait_until",
     "Job": "taken_with",
     "Lease": "no_longer become_lost",
     "Leases": "now keep drop require stop undoing on_lost revoke_session on_gone lose_all "

@@ -4,6 +4,6 @@ from __future__ import annotations
 
 INSIDE = {
     *("configuration", "driver", "group", "machine", "mesh", "on_forked", "replicated"),
-    *("runtime", "seams", "stores", "wait_until"),
+    *("runtime", "dependencies", "stores", "wait_until"),
 }
 """Parts of a host that its own layers reach through it."""

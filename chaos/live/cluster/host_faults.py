@@ -64,11 +64,11 @@ class FaultyDisk(SwitchedFaults):
 
 def prepare(host: Host) -> None:
     """Give a host a disk and a clock that support faults. Call this before `host.start`."""
-    host.seams = HostDependencies(clock=JumpingClock(), faults=FaultyDisk())
+    host.dependencies = HostDependencies(clock=JumpingClock(), faults=FaultyDisk())
 
 
 def _disk(host: Host) -> FaultyDisk:
-    faults = host.seams.faults
+    faults = host.dependencies.faults
     if not isinstance(faults, FaultyDisk):
         raise UsageError(
             "this host was not prepared: call host_faults.prepare(host) before it starts"
@@ -77,7 +77,7 @@ def _disk(host: Host) -> FaultyDisk:
 
 
 def _clock(host: Host) -> JumpingClock:
-    clock = host.seams.clock
+    clock = host.dependencies.clock
     if not isinstance(clock, JumpingClock):
         raise UsageError(
             "this host was not prepared: call host_faults.prepare(host) before it starts"

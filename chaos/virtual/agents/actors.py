@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.virtual.agents.record import Act, Activated, Record, TurnRow
 from quorate.chaos.virtual.agents.register import OutsideRegister
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.hooks import shared
 from quorate.hosts.model.turn import current_turn
@@ -31,7 +31,7 @@ class Site:
     host: str
     incarnation: int
     """The number of this process on its machine."""
-    life: Life
+    process: Incarnation
     loop: Any
     queue: EventQueue
     record: Record
@@ -157,7 +157,7 @@ class Worker(Agent):
         site = self.site
         token = self.fence.check()
         self._act()
-        await site.register.write(site.life, turn, token, site.loop.create_future)
+        await site.register.write(site.process, turn, token, site.loop.create_future)
 
     def _send(self, target: str, message: int, relayed: dict[str, Any]) -> None:
         source = f"agent {self.name}.{self.epoch}"

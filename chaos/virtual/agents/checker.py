@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.chaos.virtual.agents.observers import LifeRow, Witness
+from quorate.chaos.virtual.agents.observers import IncarnationRow, Witness
 from quorate.chaos.virtual.agents.programs import STOP_REASON
 from quorate.chaos.virtual.agents.record import AgentCall, Record, TurnRow
 
@@ -220,7 +220,7 @@ def ends_have_reasons(record: Record, witness: Witness) -> Iterator[str]:
             )
 
 
-def _reason(record: Record, row: LifeRow) -> bool:
+def _reason(record: Record, row: IncarnationRow) -> bool:
     if row.reason.startswith(STOP_REASON):
         call = record.calls.get(int(row.reason.rpartition(" ")[2]))
         return call is not None and call.name == row.name and _may_have_ended(call, row)
@@ -235,5 +235,5 @@ def _reason(record: Record, row: LifeRow) -> bool:
     return row.reason.startswith("on_start failed") and (not row.begun or in_doubt)
 
 
-def _may_have_ended(call: AgentCall, row: LifeRow) -> bool:
+def _may_have_ended(call: AgentCall, row: IncarnationRow) -> bool:
     return row.ended is not None and call.called <= row.ended and call.outcome != "no"

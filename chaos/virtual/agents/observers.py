@@ -25,7 +25,7 @@ Applied = list[tuple[int, int, Any]]
 
 
 @dataclass(slots=True)
-class LifeRow:
+class IncarnationRow:
     """One incarnation of an agent."""
 
     name: str
@@ -44,7 +44,7 @@ class Witness:
 
     def __init__(self, now: Callable[[], float], find: Callable[[str], object]) -> None:
         self._now, self._find = now, find
-        self.lives: dict[tuple[str, int], LifeRow] = {}
+        self.lives: dict[tuple[str, int], IncarnationRow] = {}
         self.present: dict[str, AgentRecord] = {}
         self.logs: dict[int, list[Any]] = {}
         """The list of strong writes of each incarnation."""
@@ -94,7 +94,7 @@ class Witness:
         if why == "started":
             if known is not None:
                 self._find(f"{name} was started while incarnation {known.life} still existed")
-            self.lives[name, record.life] = LifeRow(name, record.life, now)
+            self.lives[name, record.life] = IncarnationRow(name, record.life, now)
         elif known is not None and known.life != record.life:
             self._find(f"{name} changed from incarnation {known.life} to {record.life} by {why!r}")
         row = self.lives[name, record.life]

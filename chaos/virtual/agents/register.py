@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.virtual.agents.record import Effect, Record, TurnRow
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 
 HOP_S = (0.0005, 0.004)
 LATE_PROBABILITY = 0.05
@@ -25,7 +25,9 @@ class OutsideRegister:
         self._queue, self._rng, self._record = queue, rng, record
         self._highest: dict[str, int] = {}
 
-    def write(self, life: Life, turn: TurnRow, token: int, make_future: Callable[[], Any]) -> Any:
+    def write(
+        self, incarnation: Incarnation, turn: TurnRow, token: int, make_future: Callable[[], Any]
+    ) -> Any:
         """Send an effect. The future resolves to whether it was accepted, if the process
         survives.
         """
@@ -37,7 +39,7 @@ class OutsideRegister:
         def arrive() -> None:
             accepted = self._accept(turn, token)
             back = self._rng.uniform(*HOP_S)
-            self._queue.after(back, lambda: life.run(lambda: _give(reply, accepted)))
+            self._queue.after(back, lambda: incarnation.run(lambda: _give(reply, accepted)))
 
         self._queue.after(delay, arrive)
         return reply

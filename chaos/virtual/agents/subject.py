@@ -58,14 +58,14 @@ class AgentsSubject(Subject):
     def on_process(self, machine: Machine) -> None:
         host = machine.host
         assert host is not None
-        open_folder = host.seams.open_folder
+        open_folder = host.dependencies.open_folder
 
         def open_watched(path: Path, *how: Any) -> DataFolder:
             folder = open_folder(path, *how)
             self._watch_entries(folder)
             return folder
 
-        host.seams = replace(host.seams, open_folder=open_watched)
+        host.dependencies = replace(host.dependencies, open_folder=open_watched)
         machine.spawn(self._bring_agents(machine))
 
     def _watch_entries(self, folder: DataFolder) -> None:
@@ -87,13 +87,13 @@ class AgentsSubject(Subject):
 
     async def _bring_agents(self, machine: Machine) -> None:
         """Register the agent class in a new process, before it receives any message."""
-        life, process = machine.life, (machine.id, machine.lives)
-        assert life is not None
+        incarnation, process = machine.incarnation, (machine.id, machine.lives)
+        assert incarnation is not None
         watch_messages(machine, lambda message: self.watch.on_message(machine, message))
         site = Site(
             host=machine.id,
             incarnation=machine.lives,
-            life=life,
+            process=incarnation,
             loop=machine.loop,
             queue=self.world.queue,
             record=self.record,

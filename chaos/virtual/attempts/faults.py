@@ -57,7 +57,7 @@ class Faults:
 
     def poison(self, nemesis: Nemesis, machine: Machine, work: str, *, freeze: bool) -> None:
         """Kill or freeze the process that is running now, and restart it as a supervisor would."""
-        queue, life = self._world.queue, machine.life
+        queue, incarnation = self._world.queue, machine.incarnation
         nemesis.note(work, "freezes" if freeze else "kills", machine.id)
         lasts_s = FREEZE_S if freeze else 0.0
         self._outage(lasts_s + 0.5, cause=work)
@@ -65,7 +65,7 @@ class Faults:
         machine.pause()
 
         def kill() -> None:
-            if machine.life is life:
+            if machine.incarnation is incarnation:
                 nemesis.kill(machine)
                 queue.after(0.5, lambda: nemesis.start(machine))
 
@@ -138,7 +138,7 @@ class Faults:
         *,
         hand_over: bool,
     ) -> None:
-        host, life, world = machine.host, machine.life, self._world
+        host, incarnation, world = machine.host, machine.incarnation, self._world
         assert host is not None
         nemesis.note("stop", machine.id, "" if hand_over else "without a hand-over")
         began, outages = world.now, self._history.outages
@@ -146,13 +146,13 @@ class Faults:
         self._outage(float("inf"), orderly=True)
 
         def end_process() -> None:
-            if machine.life is life and host.state != "stopped":
+            if machine.incarnation is incarnation and host.state != "stopped":
                 world.queue.after(0.05, end_process)
                 return
             # The calm, or poison work, may have killed the process before it had stopped.
             orderly = host.state == "stopped"
             outages[place] = Outage(began, world.now + down_s + 0.5, orderly=orderly)
-            if machine.life is life:
+            if machine.incarnation is incarnation:
                 nemesis.kill(machine)
                 start_s = rng.uniform(down_s, down_s + 0.5)
                 world.queue.after(0.0 if nemesis.over else start_s, lambda: nemesis.start(machine))

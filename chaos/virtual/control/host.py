@@ -22,7 +22,7 @@ from quorate.chaos.control.node import ControlNode
 from quorate.chaos.virtual.disk import MachineDisk
 from quorate.chaos.virtual.group.history import History, Op
 from quorate.chaos.virtual.network import Network
-from quorate.chaos.virtual.time import EventQueue, Hardware, Life
+from quorate.chaos.virtual.time import EventQueue, Hardware, Incarnation
 
 TICK_S = 0.02
 CLOCK_READ_S = 1e-4
@@ -107,7 +107,7 @@ class UnpatchedMachine:
         self._history, self._rng = history, rng
         self._folder, self._conf, self._writes_per_s = folder, conf, writes_per_s
         self.disk = MachineDisk.fresh(rng)
-        self.life: Life | None = None
+        self.incarnation: Incarnation | None = None
         self.hardware = Hardware(queue, skew_s=0.0, rate=1.0)
         self.calls = True
         self.exceptions = 0
@@ -116,7 +116,9 @@ class UnpatchedMachine:
     # --- lifecycle --------------------------------------------------------------------------------
 
     def start(self) -> None:
-        self.life = life = Life(self._queue, clock_rate=1.0, clock_offset_s=0.0)
+        self.incarnation = incarnation = Incarnation(
+            self._queue, clock_rate=1.0, clock_offset_s=0.0
+        )
         self.transport = SimTransport(
             self.id, lambda peer, payload: self._network.send(self.id, peer, payload)
         )
@@ -128,8 +130,8 @@ class UnpatchedMachine:
         )
         for other in others:
             self.transport.addNode(other)
-        self._tick(life)
-        self._write_later(life)
+        self._tick(incarnation)
+        self._write_later(incarnation)
         self._network.on_started(self.id)
 
     def _guard(self, act: Callable[[], object]) -> None:
@@ -140,25 +142,25 @@ class UnpatchedMachine:
         except Exception:
             self.exceptions += 1
 
-    def _tick(self, life: Life) -> None:
+    def _tick(self, incarnation: Incarnation) -> None:
         self._guard(lambda: self.object.doTick(0))
-        life.call_later(TICK_S, lambda: self._tick(life))
+        incarnation.call_later(TICK_S, lambda: self._tick(incarnation))
 
     def kill(self) -> None:
         """Simulate `kill -9`. Written files survive in the page cache."""
-        if self._folder is None or self.life is None:
+        if self._folder is None or self.incarnation is None:
             return
-        self.life.end()
-        self.life = None
+        self.incarnation.end()
+        self.incarnation = None
         self._network.on_killed(self.id)
 
     def pause(self) -> None:
-        if self.life is not None:
-            self.life.pause()
+        if self.incarnation is not None:
+            self.incarnation.pause()
 
     def resume(self) -> None:
-        if self.life is not None and self.life.paused:
-            self.life.resume()
+        if self.incarnation is not None and self.incarnation.paused:
+            self.incarnation.resume()
 
     # --- the network and the clients ------------------------------------------------------------
 
@@ -168,13 +170,13 @@ class UnpatchedMachine:
     def on_link(self, peer: str, *, up: bool) -> None:
         self._guard(lambda: self.transport.on_link(peer, up=up))
 
-    def _write_later(self, life: Life) -> None:
+    def _write_later(self, incarnation: Incarnation) -> None:
         def write() -> None:
             if self.calls:
                 self.write()
-                self._write_later(life)
+                self._write_later(incarnation)
 
-        life.call_later(self._rng.expovariate(self._writes_per_s), write)
+        incarnation.call_later(self._rng.expovariate(self._writes_per_s), write)
 
     def write(self) -> None:
         number = len(self._history.ops) + 1
@@ -197,11 +199,11 @@ class UnpatchedMachine:
 
     @property
     def running(self) -> bool:
-        return self.life is not None
+        return self.incarnation is not None
 
     @property
     def awake(self) -> bool:
-        return self.life is not None and not self.life.paused
+        return self.incarnation is not None and not self.incarnation.paused
 
     @property
     def leads(self) -> bool:

@@ -270,7 +270,7 @@ class Procedures:
         self, machine: Machine, what: str, call: Callable[[Host], Awaitable[T]]
     ) -> Generator[str, None, T | None]:
         """Run `call` in the machine's process. Return None if the call or the process fails."""
-        host, life = machine.host, machine.life
+        host, incarnation = machine.host, machine.incarnation
         if host is None or host.state != "running":
             yield f"{machine.id} to run, for {what}"
             return None
@@ -284,6 +284,6 @@ class Procedures:
                 results.append(None)
 
         machine.spawn(run())
-        while not results and machine.life is life:
+        while not results and machine.incarnation is incarnation:
             yield f"{machine.id}: {what}"
         return results[0] if results else None

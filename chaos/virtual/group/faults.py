@@ -88,8 +88,8 @@ def _trickle(machine: Machine, calls: int) -> None:
             if machine.host is host and host.state == "running":
                 machine.spawn(_quietly(host.kv.put(f"island/{step}", step, timeout=1.0)))
 
-        if machine.life is not None:
-            machine.life.call_later(0.02 * step, write)
+        if machine.incarnation is not None:
+            machine.incarnation.call_later(0.02 * step, write)
 
 
 async def _quietly(call: Any) -> None:
@@ -118,11 +118,11 @@ def forge(nemesis: Nemesis, rng: random.Random) -> None:
     machines = nemesis.world.running()
     for machine in machines:
         host: Any = machine.host
-        if machine.life is None or host.state != "running" or rng.random() < 0.5:
+        if machine.incarnation is None or host.state != "running" or rng.random() < 0.5:
             continue
         others = [other.id for other in machines if other is not machine]
         for peer, message in forged_messages(rng, host.driver, others):
-            machine.life.run(
+            machine.incarnation.run(
                 lambda driver=host.driver, peer=peer, message=message: driver.on_message(
                     peer, message
                 )

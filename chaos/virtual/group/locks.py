@@ -35,7 +35,7 @@ class Holding:
     """One critical section in progress."""
 
     machine: Machine
-    life: int
+    incarnation: int
     lock: Lock
     token: int
 

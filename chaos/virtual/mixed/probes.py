@@ -9,8 +9,8 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual.world import World
 from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.ring.missing_shards import Absent
-from quorate.consistency.ring.rebalancer import Mover
+from quorate.consistency.ring.missing_shards import AbsentMembers
+from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.store.forward import Forward
 from quorate.core.errors import Overloaded
 from quorate.core.group.proposer import Proposer
@@ -73,11 +73,11 @@ def probes(world: World) -> tuple[Change, ...]:
         (Proposer, "add", counted_add),
         (Collector, "_collect", counted_collect),
         (Forward, "write", counted_write),
-        counted(Mover, "on_ring", "ring change", is_new),
-        counted(Mover, "heard_report", "digest repair", repaired),
-        counted(Mover, "sync_needed", "store log limit reached", always),
+        counted(Rebalancer, "on_ring", "ring change", is_new),
+        counted(Rebalancer, "heard_report", "digest repair", repaired),
+        counted(Rebalancer, "sync_needed", "store log limit reached", always),
         counted(StoreReplica, "forget", "partition dropped by a non-owner", always),
-        counted(Absent, "add", "all owners of a partition unreachable", has_orphans),
+        counted(AbsentMembers, "add", "all owners of a partition unreachable", has_orphans),
         counted(Runtime, "on_snapshot_installed", "snapshot installed", always),
     )
 

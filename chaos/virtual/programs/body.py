@@ -230,9 +230,9 @@ class Interpreter(Recorder):
             return
         # Like a socket, this completes from outside the event loop and sets no timer on it.
         machine, ready = self._execution.machine, asyncio.Event()
-        if (life := machine.life) is not None:
+        if (incarnation := machine.incarnation) is not None:
             delay_s = GATE_S if node.kind == "gate" else machine.rng.choice(SOCKET_S)
-            life.call_later(delay_s, ready.set)
+            incarnation.call_later(delay_s, ready.set)
         async with asyncio.timeout(DAY_S if node.kind == "gate" else None):
             await ready.wait()
 

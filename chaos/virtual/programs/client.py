@@ -75,10 +75,10 @@ class Client:
             if up:
                 machine = self._rng.choice(up)
                 answer: asyncio.Future[list[T]] = asyncio.get_running_loop().create_future()
-                life = machine.life
-                assert life is not None
-                life.call_soon(partial(_submit, request, machine, answer))
-                while not answer.done() and not life.over:
+                incarnation = machine.incarnation
+                assert incarnation is not None
+                incarnation.call_soon(partial(_submit, request, machine, answer))
+                while not answer.done() and not incarnation.over:
                     await asyncio.wait([answer], timeout=CHECK_S)
                 if answer.done() and answer.result():
                     return answer.result()[0]

@@ -108,7 +108,7 @@ class Injector:
             world.network.heal()
             for one in everyone:
                 one.resume()
-                if one.life is None:
+                if one.incarnation is None:
                     self._start(one)
             repaired()
 

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
 from quorate.chaos.patches import Change, changed
 from quorate.chaos.virtual.garbage import collected_once
-from quorate.chaos.virtual.loop import LifeLoop
+from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.programs.body import Runner
 from quorate.chaos.virtual.programs.checker import check
@@ -135,8 +135,10 @@ class _Simulation:
 
     def run(self) -> list[Verdict]:
         world = self._world
-        life = Process(world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0)
-        loop = LifeLoop(life, lambda text: world.on_trouble("client", text))
+        incarnation = Process(
+            world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0
+        )
+        loop = IncarnationLoop(incarnation, lambda text: world.on_trouble("client", text))
         HISTORIES.update(self._histories)
         with world.isolated(), changed(self._hooks()):
             try:
@@ -146,7 +148,7 @@ class _Simulation:
                 self._assign_findings()
                 return [self._verdict(history) for history in self._histories.values()]
             finally:
-                life.end()
+                incarnation.end()
                 loop.abandon()
                 world.end()
                 HISTORIES.clear()
@@ -160,7 +162,7 @@ class _Simulation:
         assert host is not None
         machine.loop.call_soon(lambda: host.agents.register(Runner))
 
-    def _run_clients(self, loop: LifeLoop) -> None:
+    def _run_clients(self, loop: IncarnationLoop) -> None:
         queue = self._world.queue
 
         async def drive(client: Client, after_s: float) -> None:

@@ -31,18 +31,18 @@ class Place:
         """Like `upto`, but including this machine's lost disks."""
         self.replica: StoreReplica | None = None
         self.log: Engine
-        self._life: object = None
+        self._incarnation: object = None
 
     # --- the host ---------------------------------------------------------------------------------
 
     def opened(self, replica: StoreReplica, log: Engine) -> None:
         """Record that the current process has opened its stores."""
-        self.replica, self.log, self._life = replica, log, self.machine.life
+        self.replica, self.log, self._incarnation = replica, log, self.machine.incarnation
 
     @property
     def lives(self) -> bool:
         """Whether the process that last opened the stores still exists."""
-        return self._life is not None and self._life is self.machine.life
+        return self._incarnation is not None and self._incarnation is self.machine.incarnation
 
     @property
     def running(self) -> bool:

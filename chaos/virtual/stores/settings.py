@@ -17,7 +17,7 @@ from quorate.chaos.virtual.options import Options
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.merkle.initiator import ExchangeConfig
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.consistency.ring.context import MoverConfig
+from quorate.consistency.ring.context import RebalancerConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig
 from quorate.consistency.store.levels import OnPartition
 from quorate.hosts.stores import components, stores
@@ -128,7 +128,7 @@ def small(options: Options, load: Load) -> tuple[Change, ...]:
         request_timeout_s=0.5, round_s=20.0, part_bytes=(8 if is_far else 2) << 10
     )
     mover = partial(
-        MoverConfig,
+        RebalancerConfig,
         anti_entropy_s=3.0,
         retry_s=0.3,
         rescan_retry_s=0.6,
@@ -138,7 +138,7 @@ def small(options: Options, load: Load) -> tuple[Change, ...]:
     return (
         (components, "ReplicaConfig", replica),
         (components, "Exchange", partial(Exchange, config=exchange)),
-        (components, "MoverConfig", mover),
+        (components, "RebalancerConfig", mover),
         (components, "CoordinatorConfig", partial(CoordinatorConfig, present_s=2.0, pause_s=1.5)),
         (stores, "BEAT_S", 0.4),
     )

@@ -99,7 +99,7 @@ class GuardState(ABC):
 
     def _record(self, error: QuorateError | None) -> None:
         """Record the outcome of an exchange with the group, so that a lasting error is reported."""
-        self._transport.lasting.ended(f"the update of {self.rows.what}", error)
+        self._transport.error_log.ended(f"the update of {self.rows.what}", error)
 
     @abstractmethod
     async def _run(self) -> None:

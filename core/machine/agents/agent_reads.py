@@ -48,9 +48,9 @@ class AgentReads:
         return self._fx.agent_downs
 
     @property
-    def agent_told(self) -> Sequence[str]:
+    def agent_messages(self) -> Sequence[str]:
         """The keys of the durable agent messages that were written."""
-        return self._fx.agent_told
+        return self._fx.agent_messages
 
     @property
     def agent_runs(self) -> Sequence[str]:

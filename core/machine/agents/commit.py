@@ -26,7 +26,7 @@ from quorate.core.machine.results import (
     failed,
 )
 from quorate.core.machine.timestamped_records import TimestampedRecords
-from quorate.core.machine.write_batch import TOLD, WriteBatch
+from quorate.core.machine.write_batch import AGENT_MESSAGES, WriteBatch
 
 
 class _Marks(NamedTuple):
@@ -83,9 +83,11 @@ class AgentCommit:
         write = self._write
         for ns, key, value, stamp in writes:
             result += write(revision, ns, key, value, stamp)
-        if writes and writes[-1][0] == TOLD:  # messages are always the last writes
-            message_keys = [key for ns, key, value, _ in writes if ns == TOLD and value is not None]
-            fx.agent_told = (*fx.agent_told, *message_keys)
+        if writes and writes[-1][0] == AGENT_MESSAGES:  # messages are always the last writes
+            message_keys = [
+                key for ns, key, value, _ in writes if ns == AGENT_MESSAGES and value is not None
+            ]
+            fx.agent_messages = (*fx.agent_messages, *message_keys)
         if planned is not None and not self._mark(name, life, planned) and not writes:
             fx.event("agent.marked", name, b"", epoch, lease)
         return result

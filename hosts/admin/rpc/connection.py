@@ -24,7 +24,7 @@ from quorate.core.errors import (
     QuorateError,
     RemovedFromCluster,
 )
-from quorate.core.group.signal import Advance
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
@@ -69,7 +69,7 @@ class CallHandler:
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
         """(whether the frame waits its turn, its number, the frame)"""
-        self._frame_taken = Advance(host.group.own_loop.create_future)
+        self._frame_taken = AppliedSignal(host.group.own_loop.create_future)
         self._frame_numbers = count()
         self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
         self._now = host.group.clock.monotonic

@@ -111,7 +111,7 @@ class Crashes:
         data = CrashRecord("", 0, group.time.now_ms()).encode()
         command = commands.put_stamped(survival_key(lease), data, 0, CRASHES)
         while not group.stopped:
-            with group.lasting.attempt(RECORDING):
+            with group.error_log.attempt(RECORDING):
                 await group.propose(command, COMMAND_BYTES, CALL_S)
                 return
             await asyncio.sleep(AGAIN_S)
@@ -215,7 +215,7 @@ class Crashes:
         group = self.context.group
         for command in writes:
             for _ in range(WRITE_ATTEMPTS_MAX):  # a lost write costs at most one crash too many
-                with group.lasting.attempt(RECORDING):
+                with group.error_log.attempt(RECORDING):
                     await group.propose(command, COMMAND_BYTES, CALL_S)
                     break
                 await asyncio.sleep(AGAIN_S)
@@ -344,7 +344,7 @@ class Guard:
 
     async def _commit(self, record: CrashRecord) -> None:
         activation, self._record = self._activation, record
-        with self._group.lasting.retries(RECORDING) as failed:
+        with self._group.error_log.retries(RECORDING) as failed:
             while self._record is record and not activation.degraded:
                 if not activation.alive:
                     raise Fenced(f"agent {activation.name!r} left this host")

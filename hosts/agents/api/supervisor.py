@@ -216,13 +216,13 @@ class Keeper(Agent):
         try:
             errors = await self._start_missing(lives, waiting)
         except Unavailable as error:  # an old child could not be stopped
-            return self._context.lasting.failed(f"the supervisor {self.name!r}", error)
-        self._context.lasting.succeeded(f"the supervisor {self.name!r}")
+            return self._context.error_log.failed(f"the supervisor {self.name!r}", error)
+        self._context.error_log.succeeded(f"the supervisor {self.name!r}")
         for name, error in errors.items():
-            self._context.lasting.failed(f"the start of agent {name!r}", error)
+            self._context.error_log.failed(f"the start of agent {name!r}", error)
             waiting[name] = await self._after_failure(name, error, waiting.get(name, _Waiting()))
         for name in waiting.keys() & lives.keys():
-            self._context.lasting.succeeded(f"the start of agent {name!r}")
+            self._context.error_log.succeeded(f"the start of agent {name!r}")
             del waiting[name]
         return None
 

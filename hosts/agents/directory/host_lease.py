@@ -157,7 +157,7 @@ class HostLease:
         """Obtain a lease and write the host's row, retrying until that succeeds."""
         try:
             while not self._stopped and not self._group.stalled:
-                with self._group.lasting.attempt("the registration of this host for agents"):
+                with self._group.error_log.attempt("the registration of this host for agents"):
                     await self._try_to_join()
                     return
                 self._abandon()  # a renewal would otherwise confirm a lease without a row
@@ -252,7 +252,7 @@ class HostLease:
 
     async def _tell_quietly(self) -> None:
         for _ in range(20):
-            with self._group.lasting.attempt("the update of this host's record for agents"):
+            with self._group.error_log.attempt("the update of this host's record for agents"):
                 with suppress(Refused):  # the lease is gone, and joining again writes the record
                     await self.tell(CALL_TIMEOUT_S)
                 return

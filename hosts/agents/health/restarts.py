@@ -79,7 +79,7 @@ BROKEN_AGENTS_KEPT: Final = 10_000
 RESTARTS_KEPT: Final = 10
 REASON_CHARS_MAX: Final = 300
 
-Life = tuple[str, int]
+Incarnation = tuple[str, int]
 """(name, life)"""
 
 
@@ -115,12 +115,12 @@ class Restarts:
         self._this_host = this_host
         self._let_go = let_go
         self._vouch = vouch
-        self._times: dict[Life, list[float]] = {}
-        self._troubles: dict[Life, int] = {}
+        self._times: dict[Incarnation, list[float]] = {}
+        self._troubles: dict[Incarnation, int] = {}
         self._waiting: dict[str, tuple[int, str]] = {}
         """Name -> (epoch, reason), for agents that wait for a restart."""
-        self._repairs: dict[Life, Work] = {}
-        self.reasons: dict[Life, tuple[float, str]] = {}
+        self._repairs: dict[Incarnation, Work] = {}
+        self.reasons: dict[Incarnation, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
         self._tasks = TaskSet(context.group.own_loop, "restart")
         self._stopped = False
@@ -132,7 +132,7 @@ class Restarts:
 
     def on_broke(self, activation: Activation, error: QuorateError) -> None:
         """Handle a failed activation of an agent that is still bound to this host."""
-        self._context.lasting.failed(_activating(activation.name), error)
+        self._context.error_log.failed(_activating(activation.name), error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
         if wait_s is None and self._is_trouble(error, has_run=has_run):
@@ -219,7 +219,7 @@ class Restarts:
         try:
             self._this_host.bring_up(name)
         except QuorateError as error:  # the next message retries the activation
-            self._context.lasting.failed(_activating(name), error)
+            self._context.error_log.failed(_activating(name), error)
 
     async def _rebind(self, name: str, epoch: int) -> None:
         """Rebind the agent to this host under a new epoch."""
@@ -234,7 +234,7 @@ class Restarts:
             except Refused:
                 return  # it has moved or died
             except QuorateError as error:
-                self._context.lasting.failed(_activating(name), error)
+                self._context.error_log.failed(_activating(name), error)
                 await asyncio.sleep(AGAIN_S)
                 continue
             self._vouch(name, epoch, bound.epoch)
@@ -256,7 +256,7 @@ class Restarts:
 
     def on_brought_up(self, activation: Activation) -> None:
         """Record a successful activation. Earlier restarts still count until their window ends."""
-        self._context.lasting.succeeded(_activating(activation.name))
+        self._context.error_log.succeeded(_activating(activation.name))
         if self._repairs or self._troubles:
             self._repairs.pop((activation.name, activation.life), None)
             self._troubles.pop((activation.name, activation.life), None)
@@ -269,7 +269,7 @@ class Restarts:
         self._context.on_problem(
             f"agent {name!r} is marked as failed and will not be restarted: {why}"
         )
-        self._context.lasting.succeeded(_activating(name))
+        self._context.error_log.succeeded(_activating(name))
         self._repairs.pop((name, activation.life), None)
         self._record_failure(activation, why)
 

@@ -33,7 +33,7 @@ from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, taken_out
-from quorate.hosts.agents.messaging.routing import Finder
+from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
@@ -91,7 +91,7 @@ class Calls:
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
-        self.finder = Finder(
+        self.finder = MessageRouter(
             context,
             directory,
             tenancy,

@@ -32,7 +32,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT, was_attempt
@@ -79,7 +79,7 @@ class RedeliveryLoop(NamedTuple):
     now: Callable[[], float]
     jitter: Callable[[], float]
     stopped: Callable[[], bool]
-    lasting: PersistentErrors
+    error_log: PersistentErrors
     timeout_s: float
 
     async def deliver(
@@ -117,13 +117,13 @@ class RedeliveryLoop(NamedTuple):
             except QuorateError as error:
                 is_missing = isinstance(error, AgentNotFound | UnknownClass)
                 if was_attempt(error):
-                    self.lasting.succeeded(what)
+                    self.error_log.succeeded(what)
                     undelivered = 0
                     failures, wait_s = after_failure(error, failures, retry, self.jitter())
                 elif is_missing and self.now() - sent_at >= NOBODY_S:
                     wait_s = None
                 else:
-                    self.lasting.ended(what, error)
+                    self.error_log.ended(what, error)
                     undelivered += 1
                     wait_s = backoff_s(undelivered, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S)
                     waited_s = self.now() - sent_at
@@ -132,10 +132,10 @@ class RedeliveryLoop(NamedTuple):
                         if RESENT not in options:
                             options = {**options, RESENT: self.jitter().hex()}
                 if wait_s is None:
-                    self.lasting.succeeded(what)
+                    self.error_log.succeeded(what)
                     return error
             await asyncio.sleep(wait_s)
-        self.lasting.succeeded(what)
+        self.error_log.succeeded(what)
         return None
 
     def _with_more_time(self, options: dict[str, Any], waited_s: float) -> dict[str, Any]:
@@ -239,7 +239,7 @@ class GuaranteedSender:
             self._group.clock.monotonic,
             self._group.rng.random,
             lambda: self._stopped,
-            context.lasting,
+            context.error_log,
             context.settings.timeout_s,
         )
 
@@ -333,7 +333,7 @@ class GuaranteedSender:
         messages = size_bytes = 0
         start = ""
         while page := self._group.machine.kv_range(
-            prefix=line, start=start, ns=TOLD, limit=PAGE_ROWS
+            prefix=line, start=start, ns=AGENT_MESSAGES, limit=PAGE_ROWS
         ):
             messages += sum(waits(row.value) for row in page)
             size_bytes += sum(len(row.value) for row in page)
@@ -426,10 +426,12 @@ class GuaranteedSender:
             return
         key = f"{target}*client*{letter_id(id_)}"
         command = commands.txn(
-            [commands.compare(key, "exists", "=", False, ns=TOLD)],
+            [commands.compare(key, "exists", "=", False, ns=AGENT_MESSAGES)],
             [
                 commands.put(dead_key(durable, key), codec.dumps([0, b""]), ns=DEAD),
-                commands.put(key, codec.dumps([0, durable._replace(sender="").encode()]), ns=TOLD),
+                commands.put(
+                    key, codec.dumps([0, durable._replace(sender="").encode()]), ns=AGENT_MESSAGES
+                ),
             ],
         )
         _, _, answer = await self._group.propose(

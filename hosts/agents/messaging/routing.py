@@ -58,7 +58,7 @@ OVERTAKEN_NAMES_MAX: Final = 4096
 OnDead = Callable[[str, Message, str], None]
 
 
-class Finder:
+class MessageRouter:
     """The message router of one host."""
 
     def __init__(

@@ -341,7 +341,7 @@ class MigrationSource:
                 await asyncio.sleep(AGAIN_S)
                 continue
             finally:
-                self._group.lasting.ended(f"the move of agent {record.name!r}", outcome)
+                self._group.error_log.ended(f"the move of agent {record.name!r}", outcome)
             raise NotCommitted(f"agent {record.name!r} was not moved: {error}") from error
         raise error
 

@@ -195,11 +195,11 @@ class Balancer:
         try:
             await self._move(move.name, move.target)
         except QuorateError as error:
-            self._group.lasting.ended(what, error)
+            self._group.error_log.ended(what, error)
             self._counts["failed"] += 1
             self._left_alone[move.name] = self._now() + LEFT_ALONE_S
         else:
-            self._group.lasting.succeeded(what)
+            self._group.error_log.succeeded(what)
             self._counts["moved"] += 1
             self._why[move.why] = self._why.get(move.why, 0) + 1
 

@@ -106,7 +106,7 @@ class FailoverPlacer:
         """Start or stop placing when the leader changes."""
         if not self._group.leads:
             self._leads_since = None
-            self._group.lasting.succeeded(PLACEMENT)
+            self._group.error_log.succeeded(PLACEMENT)
         elif self._leads_since is None:
             self._leads_since = self._group.clock.monotonic()
             self.check()
@@ -219,7 +219,7 @@ class FailoverPlacer:
             while self._failed_over:
                 self.on_failed_over(*self._failed_over.popitem())
         if not self._cut_off:
-            self._group.lasting.succeeded(PLACEMENT)
+            self._group.error_log.succeeded(PLACEMENT)
         if grace_s > 0 and self._left:
             self._check_within(grace_s, everything=True)
         else:
@@ -312,7 +312,7 @@ class FailoverPlacer:
             self._candidates.occupancy.forget(record.name)
             self._on_failed("refused")
         except QuorateError as error:
-            self._group.lasting.ended(PLACEMENT, error)
+            self._group.error_log.ended(PLACEMENT, error)
             self._on_failed("unavailable")
         else:
             self._counts["placed"] += 1
@@ -330,7 +330,7 @@ class FailoverPlacer:
         except Refused:
             self._counts["refused"] += 1
         except QuorateError as error:
-            self._group.lasting.ended(PLACEMENT, error)
+            self._group.error_log.ended(PLACEMENT, error)
             self._on_failed("unavailable")
         else:
             self._counts["expired"] += 1

@@ -9,9 +9,9 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any
 
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.reminders.due_queue import Delivery
-from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, read_told
+from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, read_message
 from quorate.hosts.model.turn import Turn
 
 if TYPE_CHECKING:
@@ -40,14 +40,14 @@ def keep_dead_hook(
     digest = blake2b(f"{holder.life}*{delivery.key}*{repeats}".encode(), digest_size=10).hexdigest()
     line = f"{holder.name}*{message.method}.{digest}*"
     key = f"{line}{delivery.due_ms:016x}"
-    for row in context.group.machine.kv_rows(line, TOLD) if repeats else ():
-        earlier = read_told(row.value)
+    for row in context.group.machine.kv_rows(line, AGENT_MESSAGES) if repeats else ():
+        earlier = read_message(row.value)
         if earlier is not None and earlier.why:
             key, message, delivery.is_logged = row.key, message._replace(at_ms=earlier.at_ms), True
             break
     buffer = holder.state.begin(turn)
     buffer.add_row(DEAD, dead_key(message, key), b"")
-    buffer.add_row(TOLD, key, message.encode())
+    buffer.add_row(AGENT_MESSAGES, key, message.encode())
     if not delivery.is_logged:
         delivery.is_logged = True
         context.on_problem(

@@ -258,7 +258,7 @@ class Deliveries:
     def _on_undelivered(self, delivery: Delivery, error: QuorateError) -> None:
         if delivery.guard is not None:
             delivery.guard.pause()
-        self._context.lasting.ended(self._subject(delivery), error)
+        self._context.error_log.ended(self._subject(delivery), error)
         self._put_off(delivery)
         self._check_soon()
 
@@ -303,15 +303,15 @@ class Deliveries:
                 failure_counts.delete(self._group, self._count_key(delivery)), "failure count"
             )
         self._refresh(delivery)
-        turn, lasting = attempt.turn, self._context.lasting
+        turn, error_log = attempt.turn, self._context.error_log
         if error is None:
-            lasting.succeeded(self._subject(delivery))
+            error_log.succeeded(self._subject(delivery))
             self._counts["done"] += turn is not None
             self._put_off(delivery)
         elif turn is not None and not delivery.why_dead and counts(turn, error):
             self._on_failure(delivery, error)
         elif self.schedule.has(delivery):
-            lasting.ended(self._subject(delivery), error)
+            error_log.ended(self._subject(delivery), error)
             self._put_off(delivery)
         self._check_soon()
 
@@ -336,10 +336,10 @@ class Deliveries:
         """User code failed: retry the work, or make it a dead letter."""
         retry = self._retry_of(delivery, error) if self.schedule.has(delivery) else None
         if retry is None:
-            self._context.lasting.ended(self._subject(delivery), error)
+            self._context.error_log.ended(self._subject(delivery), error)
             self._put_off(delivery)
             return
-        self._context.lasting.succeeded(self._subject(delivery))
+        self._context.error_log.succeeded(self._subject(delivery))
         failures, wait_s = after_failure(error, delivery.failures, retry, self._group.rng.random())
         self._counts["failed"] += failures - delivery.failures
         # The time is rounded down, so one more millisecond keeps a wait from ending early.

@@ -17,7 +17,7 @@ from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
@@ -33,7 +33,7 @@ from quorate.hosts.model.durable_message import (
     dead_key,
     hook_of,
     line_of,
-    read_told,
+    read_message,
     target_of,
     waits,
 )
@@ -86,7 +86,7 @@ class DurableMessages(Deliveries):
                 for name, record, why in changes
                 if why != "updated" and record is not None and placed_here(record)
             ]
-            if came and self._group.machine.kv_range(ns=TOLD, limit=1):
+            if came and self._group.machine.kv_range(ns=AGENT_MESSAGES, limit=1):
                 self._load_again(came)
         for key in message_keys:
             name, line = target_of(key), line_of(key)
@@ -102,14 +102,14 @@ class DurableMessages(Deliveries):
     def on_snapshot_installed(self) -> None:
         self.schedule.clear()
         self._over.clear()
-        if self._group.machine.kv_range(ns=TOLD, limit=1):
+        if self._group.machine.kv_range(ns=AGENT_MESSAGES, limit=1):
             self._scan("")
 
     # --- lines ------------------------------------------------------------------------------------
 
     def _rows(self, prefix: str, start: str, limit: int = PAGE_ROWS) -> Iterator[KvRecord]:
         while page := self._group.machine.kv_range(
-            prefix=prefix, start=start, ns=TOLD, limit=limit
+            prefix=prefix, start=start, ns=AGENT_MESSAGES, limit=limit
         ):
             yield from page
             start, limit = page[-1].key + "\0", PAGE_ROWS
@@ -138,7 +138,9 @@ class DurableMessages(Deliveries):
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
         found: dict[Key, int] = {}
         mine, start = f"{record.name}*", ""
-        while page := self._group.machine.kv_range(prefix=mine, start=start, ns=TOLD, limit=1):
+        while page := self._group.machine.kv_range(
+            prefix=mine, start=start, ns=AGENT_MESSAGES, limit=1
+        ):
             line = line_of(page[0].key)
             key = self._next(line)
             if key is not None:
@@ -149,8 +151,8 @@ class DurableMessages(Deliveries):
 
     def _read_message(self, key: Key) -> DurableMessage | None:
         """Return the stored message, or None if it is not pending."""
-        record = self._group.machine.kv_get(str(key), TOLD)
-        message = None if record is None else read_told(record.value)
+        record = self._group.machine.kv_get(str(key), AGENT_MESSAGES)
+        message = None if record is None else read_message(record.value)
         return None if message is None or message.why else message
 
     def _due(self, name: str, key: Key) -> int | None:
@@ -171,7 +173,7 @@ class DurableMessages(Deliveries):
         buffer = activation.state.begin(turn)
         if delivery.why_dead:
             buffer.add_row(DEAD, dead_key(message, key), b"")
-            buffer.add_row(TOLD, key, message._replace(why=delivery.why_dead).encode())
+            buffer.add_row(AGENT_MESSAGES, key, message._replace(why=delivery.why_dead).encode())
             return
         if hook := hook_of(key, message):
             await _call_hook(turn, agent, hook, message, delivery.failures)
@@ -181,7 +183,7 @@ class DurableMessages(Deliveries):
             )
         else:
             await _call_method(turn, agent, key, message)
-        buffer.add_row(TOLD, key, None)
+        buffer.add_row(AGENT_MESSAGES, key, None)
 
     def _is_recent(self, message: DurableMessage) -> bool:
         return self.now_ms() - message.at_ms < NOBODY_S * 1000
@@ -227,15 +229,15 @@ class DurableMessages(Deliveries):
         failures.
         """
         machine = self._group.machine
-        rows = [(key, machine.kv_get(key, TOLD)) for key in keys]
+        rows = [(key, machine.kv_get(key, AGENT_MESSAGES)) for key in keys]
         deletes = [
-            commands.delete(key, TOLD)
+            commands.delete(key, AGENT_MESSAGES)
             for key, row in rows
-            if row is not None and read_told(row.value) is None
+            if row is not None and read_message(row.value) is None
         ]
         deletes += [commands.delete(key, DEAD) for key in dead]
         if deletes:
-            with self._context.lasting.attempt(CLEANUP):
+            with self._context.error_log.attempt(CLEANUP):
                 size_bytes = 64 * len(deletes) + sum(map(len, (*keys, *dead)))
                 await self._group.propose(commands.txn([], deletes), size_bytes, CALL_S)
 
@@ -243,7 +245,7 @@ class DurableMessages(Deliveries):
         """On the leader, delete leftover rows and dead-letter the messages for missing agents."""
         try:
             start = ""
-            while page := self._group.machine.kv_range(start=start, ns=TOLD, limit=1):
+            while page := self._group.machine.kv_range(start=start, ns=AGENT_MESSAGES, limit=1):
                 name = target_of(page[0].key)
                 await self._tidy_messages(name, self._group.machine.agent(name) is not None)
                 start = f"{name}{NEXT_AGENT}"
@@ -255,7 +257,7 @@ class DurableMessages(Deliveries):
     async def _tidy_messages(self, name: str, lives: bool) -> None:
         over: list[str] = []
         for row in self._rows(f"{name}*", ""):
-            message = read_told(row.value)
+            message = read_message(row.value)
             if message is None:
                 over.append(row.key)
             elif lives:
@@ -271,13 +273,13 @@ class DurableMessages(Deliveries):
         dead = message._replace(why=why)
         written = codec.dumps([read_stamped(row.value)[0] + 1, dead.encode()])
         command = commands.txn(
-            [commands.compare(row.key, "version", "=", row.version, ns=TOLD)],
+            [commands.compare(row.key, "version", "=", row.version, ns=AGENT_MESSAGES)],
             [
-                commands.put(row.key, written, ns=TOLD),
+                commands.put(row.key, written, ns=AGENT_MESSAGES),
                 commands.put(dead_key(message, row.key), codec.dumps([0, b""]), ns=DEAD),
             ],
         )
-        with self._context.lasting.attempt(CLEANUP):
+        with self._context.error_log.attempt(CLEANUP):
             await self._group.propose(command, len(written) + 2 * len(row.key), CALL_S)
 
     async def _tidy_dead(self) -> None:
@@ -285,16 +287,16 @@ class DurableMessages(Deliveries):
         most = self._context.settings.dead_letters_max
         rows = self._group.machine.kv_range(ns=DEAD, limit=most + HANDLED_ROWS)
         for row in rows[: max(0, len(rows) - most)]:
-            record = self._group.machine.kv_get(key := row.key.partition("*")[2], TOLD)
-            message = None if record is None else read_told(record.value)
+            record = self._group.machine.kv_get(key := row.key.partition("*")[2], AGENT_MESSAGES)
+            message = None if record is None else read_message(record.value)
             if record is None or message is None or not message.why:  # it was retried
                 await self._delete((), (row.key,))
                 continue
             command = commands.txn(
-                [commands.compare(key, "version", "=", record.version, ns=TOLD)],
-                [commands.delete(key, TOLD), commands.delete(row.key, DEAD)],
+                [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
+                [commands.delete(key, AGENT_MESSAGES), commands.delete(row.key, DEAD)],
             )
-            with self._context.lasting.attempt(CLEANUP):
+            with self._context.error_log.attempt(CLEANUP):
                 await self._group.propose(command, 2 * len(row.key), CALL_S)
 
     # --- dead letters -----------------------------------------------------------------------------
@@ -305,8 +307,8 @@ class DurableMessages(Deliveries):
         machine = self._group.machine
         for row in machine.kv_range(ns=DEAD, limit=self._context.settings.dead_letters_max):
             key = row.key.partition("*")[2]
-            record = machine.kv_get(key, TOLD)
-            message = None if record is None else read_told(record.value)
+            record = machine.kv_get(key, AGENT_MESSAGES)
+            message = None if record is None else read_message(record.value)
             if record is None or message is None or not message.why:
                 continue
             kind = hook_of(key, message) or "tell"
@@ -321,14 +323,14 @@ class DurableMessages(Deliveries):
 
     async def _again(self, listed: str) -> None:
         key = listed.partition("*")[2]
-        record = self._group.machine.kv_get(key, TOLD)
-        message = None if record is None else read_told(record.value)
+        record = self._group.machine.kv_get(key, AGENT_MESSAGES)
+        message = None if record is None else read_message(record.value)
         if record is None or message is None or not message.why:
             raise Refused(f"the message to agent {target_of(key)!r} is no longer a dead letter")
         data = codec.dumps([read_stamped(record.value)[0] + 1, message._replace(why="").encode()])
         command = commands.txn(
-            [commands.compare(key, "version", "=", record.version, ns=TOLD)],
-            [commands.put(key, data, ns=TOLD), commands.delete(listed, DEAD)],
+            [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
+            [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
         )
         _, _, answer = await self._group.propose(command, 2 * len(listed) + len(data), None)
         if not results.raise_for(answer, f"send a message to agent {target_of(key)!r} again")[1]:

@@ -29,7 +29,7 @@ def read(group: Group, key: str) -> tuple[int, int]:
 
 async def write(group: Group, key: str, failures: int, resume_ms: int) -> None:
     """Store the count. A lost write only allows the next host one more attempt."""
-    with group.lasting.attempt("the recording of failed attempts"):
+    with group.error_log.attempt("the recording of failed attempts"):
         if (now_ms := await group.ttl_start_ms(None)) is not None:  # None during a rolling upgrade
             ttl = min(max(0, resume_ms - now_ms) + KEPT_MS, KEY_TTL_MS_MAX), now_ms
             command = commands.put(key, codec.dumps([failures, resume_ms]), ttl, FAILURES)
@@ -38,5 +38,5 @@ async def write(group: Group, key: str, failures: int, resume_ms: int) -> None:
 
 async def delete(group: Group, key: str) -> None:
     """Delete the count of work that has succeeded or has become a dead letter."""
-    with group.lasting.attempt("the cleanup of recorded attempts"):
+    with group.error_log.attempt("the cleanup of recorded attempts"):
         await group.propose(commands.delete(key, FAILURES), COMMAND_BYTES, None)

@@ -126,7 +126,7 @@ async def forget_old(group: Group) -> None:
                 [commands.compare(one.key, "mod", "=", one.mod_revision, NAMESPACE) for one in old],
                 [commands.delete(one.key, NAMESPACE) for one in old],
             )
-            with group.lasting.attempt("the cleanup after finished reminders"):
+            with group.error_log.attempt("the cleanup after finished reminders"):
                 await group.propose(command, 160 * len(old), CALL_S)
         start = page[-1].key + "\0"
         await asyncio.sleep(PAUSE_S)

@@ -142,7 +142,7 @@ class Children:
 
     async def _repeat(self, attempt: Callable[[], Awaitable[bool]]) -> None:
         what = f"the calls of the runs of agent {self.activation.name!r}"
-        with self._context.lasting.retries(what) as failed:
+        with self._context.error_log.retries(what) as failed:
             while self.activation.alive:
                 try:
                     if not self.activation.holds:

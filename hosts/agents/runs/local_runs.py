@@ -385,7 +385,7 @@ class LocalRuns(Deliveries):
                 self._look_up(running.activation.name, running.id)  # it may have been woken
                 return
         # It stays in memory, but the row may say that it sleeps: the next host would believe that.
-        with self._group.lasting.retries("the unloading of a waiting run") as failed:
+        with self._group.error_log.retries("the unloading of a waiting run") as failed:
             while self._live.get(running.id) is running:
                 try:
                     command = waking(running.id, running.journal.run)

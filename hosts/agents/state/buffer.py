@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.state.markers import DOTS_MAX
 from quorate.hosts.agents.state.options import LEVELS, Requested
 from quorate.hosts.agents.state.receipts import TurnReceipt
@@ -280,7 +280,7 @@ class TurnBuffer:
         self.drafts[key] = draft
         return self._asked(asked)
 
-    def tell(self, key: str, message: bytes, namespace: str = TOLD) -> None:
+    def tell(self, key: str, message: bytes, namespace: str = AGENT_MESSAGES) -> None:
         """Add a message for an agent or a topic to the commit. Raises `LimitExceeded`."""
         if self.done:
             self._refuse(key)

@@ -68,7 +68,7 @@ class Cleanup:
             self._runner = self._context.loop.create_task(self._run(), name="agent state cleanup")
 
     async def _run(self) -> None:
-        failures, lasting = 0, self._context.group.lasting
+        failures, error_log = 0, self._context.group.error_log
         while self._waiting:
             scope = next(iter(self._waiting))
             what = f"the deletion of the state of the stopped agent {scope!r}"
@@ -77,7 +77,7 @@ class Cleanup:
             except Stopped:
                 break
             except QuorateError as error:
-                lasting.ended(what, error)
+                error_log.ended(what, error)
                 failures += 1
                 self._counts["retries"] += 1
                 self._waiting[scope] = self._waiting.pop(scope)  # requeue at the end
@@ -85,7 +85,7 @@ class Cleanup:
             else:
                 self._waiting.pop(scope, None)
                 self._counts["scopes"] += 1
-                lasting.succeeded(what)
+                error_log.succeeded(what)
                 failures = 0
         self._runner = None
         self.idle.set()
@@ -213,7 +213,7 @@ class StateSweeper:
     async def _run(self) -> int:
         try:
             what = "the search for state that stopped agents left behind"
-            with self._context.group.lasting.attempt(what, every_s=1.5 * SWEEP_S):
+            with self._context.group.error_log.attempt(what, every_s=1.5 * SWEEP_S):
                 return await self.sweep()
             return 0
         finally:

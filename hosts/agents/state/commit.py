@@ -36,7 +36,7 @@ from quorate.core.errors import (
     Unavailable,
 )
 from quorate.core.group.agent_commands import Committed
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
@@ -60,7 +60,7 @@ and once it is on disk.
 
 def is_message(row: Row) -> bool:
     """Return whether a row is a message. Messages come last in a commit."""
-    return row[0] == TOLD
+    return row[0] == AGENT_MESSAGES
 
 
 def _nothing(step: str) -> None:

@@ -72,7 +72,7 @@ class Touchy(Greetings):
 
     def look(self):
         network, machines = self.world.network, self.world.machines
-        down = [machine.id for machine in machines.values() if machine.life is None]
+        down = [machine.id for machine in machines.values() if machine.incarnation is None]
         apart = [
             host_id
             for host_id in machines

@@ -9,9 +9,9 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.consistency.ring.missing_shards import Absent
-from quorate.consistency.ring.rebalancer import Mover
-from quorate.consistency.ring.repair_schedule import Maintenance
+from quorate.consistency.ring.missing_shards import AbsentMembers
+from quorate.consistency.ring.rebalancer import Rebalancer
+from quorate.consistency.ring.repair_schedule import RepairSchedule
 from tests.chaos.virtual.owners import KEYS, block, collect_tombstones, increment, stall_replication
 from tests.consistency.store.sides import key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario
@@ -113,9 +113,9 @@ def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile, monkeypa
 @pytest.mark.parametrize(
     ("meanwhile", "owner", "name", "bug"),
     [
-        (wait, Absent, "is_orphaned", lambda absent, shard: False),
+        (wait, AbsentMembers, "is_orphaned", lambda absent, shard: False),
         (restart, StoreReplica, "load_absent", lambda replica: None),
-        (move_on, Mover, "rescan_fields", lambda mover: {}),
+        (move_on, Rebalancer, "rescan_fields", lambda mover: {}),
     ],
 )
 def test_injected_forgetting_of_orphans_loses_them(meanwhile, owner, name, bug, monkeypatch):
@@ -150,7 +150,7 @@ def last_copy_survives_a_refill():
 
 def test_a_refilled_host_does_not_take_the_last_copy_for_deleted(monkeypatch):
     assert last_copy_survives_a_refill()
-    monkeypatch.setattr(Maintenance, "_record_uncompared", lambda *args: None)
+    monkeypatch.setattr(RepairSchedule, "_record_uncompared", lambda *args: None)
     assert not last_copy_survives_a_refill()
 
 
@@ -170,7 +170,7 @@ def test_removing_running_hosts_loses_no_key(replicas, removed, monkeypatch):
 
     assert run_scenario(scenario())
     if replicas == 1:
-        monkeypatch.setattr(Mover, "depends_on", lambda mover, host: False)
+        monkeypatch.setattr(Rebalancer, "depends_on", lambda mover, host: False)
         assert not run_scenario(scenario())
 
 
@@ -229,5 +229,5 @@ def test_a_session_fails_once_when_all_owners_of_its_key_are_removed(settings):
 
 
 def test_injected_silence_about_lost_keys_is_noticed(monkeypatch):
-    monkeypatch.setattr(Absent, "_losses_are_accepted", lambda absent: True)
+    monkeypatch.setattr(AbsentMembers, "_losses_are_accepted", lambda absent: True)
     assert not session_hears_of_lost_keys(1, "e", 60)

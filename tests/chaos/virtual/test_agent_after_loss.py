@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.lost_keys import Losses
+from quorate.consistency.store.lost_keys import LostKeys
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -37,6 +37,6 @@ def test_reads_do_not_fail():
 
 
 def test_injected_bug_the_internal_session_does_not_know_the_loss(monkeypatch):
-    monkeypatch.setattr(Losses, "unknown_to", lambda self, past: self.latest)
+    monkeypatch.setattr(LostKeys, "unknown_to", lambda self, past: self.latest)
     with pytest.raises(quorate.SessionLost):
         run_scenario(reads_after_a_loss())

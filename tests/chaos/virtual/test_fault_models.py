@@ -9,7 +9,7 @@ import pytest
 from quorate.chaos.virtual.network import Network, Weather
 from quorate.chaos.virtual.storage.disk_model import DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.wire.limits import WireLimits
 
@@ -17,7 +17,7 @@ from quorate.core.wire.limits import WireLimits
 class Receiver:
     def __init__(self, host_id: str, queue: EventQueue) -> None:
         self.id, self._queue = host_id, queue
-        self.life = Life(queue, clock_rate=1, clock_offset_s=0)
+        self.incarnation = Incarnation(queue, clock_rate=1, clock_offset_s=0)
         self.arrivals: list[float] = []
 
     def receive(self, peer: str, payload: bytes) -> None:
@@ -57,7 +57,7 @@ def test_a_large_window_fills_a_long_link() -> None:
 
 def test_a_hung_disk_holds_the_commit_in_flight() -> None:
     queue, disk = EventQueue(), DiskModel(random.Random(0))
-    engine = MemoryEngine(["table"], Life(queue, clock_rate=1, clock_offset_s=0), disk)
+    engine = MemoryEngine(["table"], Incarnation(queue, clock_rate=1, clock_offset_s=0), disk)
     outcomes: list[Exception | None] = []
     writer = engine.writer()
     assert writer is not None

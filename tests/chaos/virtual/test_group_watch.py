@@ -6,7 +6,7 @@ from typing import Any, cast
 
 from quorate.chaos.virtual.group.history import History, Op
 from quorate.chaos.virtual.group.invariants import MESSAGES_PER_S_MAX, Watch
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.raft.journal import Journal
 
@@ -114,18 +114,18 @@ def test_a_flood() -> None:
 
 def test_time_passes_by_events_only_and_each_process_has_its_own_clock() -> None:
     queue = EventQueue()
-    life = Life(queue, clock_rate=1.5, clock_offset_s=10.0)
+    incarnation = Incarnation(queue, clock_rate=1.5, clock_offset_s=10.0)
     told: list[tuple[str, float]] = []
-    life.call_later(3.0, lambda: told.append(("later", life.monotonic())))
-    life.call_soon(lambda: told.append(("soon", round(life.monotonic(), 3))))
+    incarnation.call_later(3.0, lambda: told.append(("later", incarnation.monotonic())))
+    incarnation.call_soon(lambda: told.append(("soon", round(incarnation.monotonic(), 3))))
     queue.run_until(1.0)
-    life.pause()
+    incarnation.pause()
     queue.run_until(5.0)
     assert told == [("soon", 10.0)]
-    life.resume()
+    incarnation.resume()
     queue.run_until(6.0)
     assert told[1] == ("later", 17.5)  # at 2 s of the world it was due, at 5 s it could
-    life.call_later(0.1, lambda: told.append(("never", 0.0)))
-    life.end()
+    incarnation.call_later(0.1, lambda: told.append(("never", 0.0)))
+    incarnation.end()
     queue.run_until(9.0)
     assert len(told) == 2

@@ -27,7 +27,7 @@ def test_renewals_share_their_confirmation(injected: bool, monkeypatch: pytest.M
     world = started(HOSTS)
     machines: list[Any] = list(world.machines.values())
     for machine in machines:
-        machine.life.run(lambda host=machine.host: host.agents.register(Resting))
+        machine.incarnation.run(lambda host=machine.host: host.agents.register(Resting))
         world.go(0.5 / HOSTS)  # so that the hosts do not renew at the same moment
     world.go(2)
     before = sent_by_leader(world)

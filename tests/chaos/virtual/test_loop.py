@@ -9,20 +9,20 @@ from collections.abc import Callable
 
 import pytest
 
-from quorate.chaos.virtual.loop import LifeLoop
-from quorate.chaos.virtual.time import EventQueue, Hardware, Life, Process
+from quorate.chaos.virtual.loop import IncarnationLoop
+from quorate.chaos.virtual.time import EventQueue, Hardware, Incarnation, Process
 
 pytestmark = pytest.mark.quick
 
 
-def warned(scenario: Callable[[LifeLoop, Life, EventQueue], object]) -> list[str]:
+def warned(scenario: Callable[[IncarnationLoop, Incarnation, EventQueue], object]) -> list[str]:
     """Python's warnings about the coroutines that a scenario leaves on its own loop."""
     queue = EventQueue()
-    life = Process(queue, Hardware(queue, skew_s=0, rate=1), clock_offset_s=0)
-    loop = LifeLoop(life, lambda text: None)
+    incarnation = Process(queue, Hardware(queue, skew_s=0, rate=1), clock_offset_s=0)
+    loop = IncarnationLoop(incarnation, lambda text: None)
     with warnings.catch_warnings(record=True) as said:
         warnings.simplefilter("always")
-        scenario(loop, life, queue)
+        scenario(loop, incarnation, queue)
         queue.run_until(1)
         loop.abandon()
         gc.collect()
@@ -34,25 +34,25 @@ async def work() -> None:
 
 
 def test_scheduled_work_is_closed_when_its_process_is_killed() -> None:
-    def scenario(loop: LifeLoop, life: Life, queue: EventQueue) -> None:
+    def scenario(loop: IncarnationLoop, incarnation: Incarnation, queue: EventQueue) -> None:
         loop.create_task(work())
-        life.end()
+        incarnation.end()
         loop.end()
 
     assert warned(scenario) == []
 
 
 def test_work_scheduled_during_cleanup_is_closed() -> None:
-    async def tidy(loop: LifeLoop) -> None:
+    async def tidy(loop: IncarnationLoop) -> None:
         try:
             await loop.create_future()
         finally:
             loop.create_task(work())
 
-    def scenario(loop: LifeLoop, life: Life, queue: EventQueue) -> None:
+    def scenario(loop: IncarnationLoop, incarnation: Incarnation, queue: EventQueue) -> None:
         task = loop.create_task(tidy(loop))
         queue.run_until(0.5)
-        life.end()
+        incarnation.end()
         loop.abandon()
         assert not task.done()
 

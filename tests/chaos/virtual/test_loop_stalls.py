@@ -27,7 +27,7 @@ def with_agents() -> World:
     world = cluster()
     for machine in world.running():
         assert machine.host is not None
-        machine.life.run(lambda host=machine.host: host.agents.register(Plain))  # type: ignore[union-attr,misc]  # pyright: ignore
+        machine.incarnation.run(lambda host=machine.host: host.agents.register(Plain))  # type: ignore[union-attr,misc]  # pyright: ignore
     assert world.go_until(lambda: all(leases(world).values()), 10.0)
     return world
 
@@ -53,7 +53,7 @@ def stand(world: World, machine: Machine, seconds: float, *, heartbeat_thread: b
     while world.now < end:
         for other in others if heartbeat_thread else ():
             there: Any = other.host
-            other.life.run(
+            other.incarnation.run(
                 lambda there=there: there.runtime.stall_monitor.on_message(machine.id, says)
             )  # type: ignore[union-attr]  # pyright: ignore
         world.go(BEAT_S)

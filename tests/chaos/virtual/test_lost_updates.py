@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.chaos.virtual import backups
-from quorate.consistency.replica.progress import Knowledge
-from quorate.consistency.ring.repair_schedule import Maintenance
+from quorate.consistency.replica.progress import ReplicationProgress
+from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.core.errors import SessionLost, Unavailable
 from quorate.hosts.backup.handler import BackupHandler
 from tests.chaos.virtual.rollbacks import Hosts
@@ -55,7 +55,7 @@ def test_a_backup_succeeds_soon_after_a_disk_was_replaced(count):
 
 
 def test_injected_bug_only_periodic_repair_covers_a_lost_disk(monkeypatch):
-    notice = Maintenance._notice_lost_folders
+    notice = RepairSchedule._notice_lost_folders
 
     def without_comparing(maintenance, *args):
         wanted = maintenance._wanted.copy()
@@ -63,7 +63,7 @@ def test_injected_bug_only_periodic_repair_covers_a_lost_disk(monkeypatch):
             notice(maintenance, *args)
         maintenance._wanted = wanted
 
-    monkeypatch.setattr(Maintenance, "_notice_lost_folders", without_comparing)
+    monkeypatch.setattr(RepairSchedule, "_notice_lost_folders", without_comparing)
     with pytest.raises(Unavailable):
         back_up_after_a_lost_disk(5)
 
@@ -104,7 +104,7 @@ def test_a_new_session_reads_a_key_whose_dependency_was_lost():
 
 
 def test_injected_bug_hosts_wait_for_a_lost_dependency(monkeypatch):
-    monkeypatch.setattr(Knowledge, "saw_ahead", lambda *_: None)
+    monkeypatch.setattr(ReplicationProgress, "saw_ahead", lambda *_: None)
     with pytest.raises(SessionLost):
         read_after_its_dependency_is_lost()
 

@@ -13,7 +13,7 @@ from quorate.core.raft.elections import Elections
 from quorate.core.raft.membership import Membership
 from quorate.hosts.runtime import runtime
 from tests.chaos.virtual.support import run
-from tests.core.raft.contracts.ours import OurWorld
+from tests.core.raft.contracts.ours import QuorateCluster
 
 
 def skip_confirmation(monkeypatch):
@@ -82,7 +82,7 @@ def test_forced_removals_complete_while_disks_are_lost(count, lost, is_back, bug
 
 @pytest.mark.parametrize("bug", [False, True])
 def test_a_removal_waits_for_a_voter_whose_death_is_not_noticed_yet(bug, monkeypatch):
-    world = OurWorld()
+    world = QuorateCluster()
     a = world.elect("a")
     if bug:
         skip_confirmation(monkeypatch)
@@ -135,7 +135,7 @@ def test_a_removal_without_force_is_refused_during_a_refill():
 def test_a_leader_that_crashes_while_removing_itself_finishes_the_change(bug, monkeypatch):
     if bug:
         monkeypatch.setattr(Elections, "_is_leaving", lambda _: False)
-    world = OurWorld("ab")
+    world = QuorateCluster("ab")
     a = world.elect("a")
     world.remove("a", "a")
     while "a" in a.engine.configuration:

@@ -32,11 +32,13 @@ class SkewedCluster(VirtualCluster):
 
     def make(self, host_id, **more):
         host = super().make(host_id, **more)
-        host.seams = replace(host.seams, clock=SkewedClock(self.life, self.skews_s, host_id))
+        host.dependencies = replace(
+            host.dependencies, clock=SkewedClock(self.incarnation, self.skews_s, host_id)
+        )
         return host
 
     def true_time(self):
-        return self.life.wall()
+        return self.incarnation.wall()
 
     async def register(self, *classes):
         self.classes = classes

@@ -109,13 +109,13 @@ def test_a_time_that_an_earlier_release_planned_far_ahead_is_corrected(every):
 
 async def test_a_schedule_that_cannot_start_is_reported_and_retried(monkeypatch):
     async with ticking(1, interval=2, cron=EVERY_TWO_SECONDS) as (cluster, ticks):
-        lasting = cluster.hosts["a"].group.lasting
+        error_log = cluster.hosts["a"].group.error_log
         zone = calendar.ZoneInfo
         with monkeypatch.context() as patch:  # as on a host without that zone
             patch.setattr(calendar, "ZoneInfo", lambda tz: zone(tz.replace("Berlin", "None")))
             await pause(19)
-            (failing,) = lasting.current()
+            (failing,) = error_log.current()
             assert "'cron'" in failing["what"] and "time zone" in failing["error"]
             assert len(ticks["interval"]) == 9 and not ticks["cron"]
         await pause(8)
-        assert len(ticks["cron"]) >= 2 and not lasting.current()
+        assert len(ticks["cron"]) >= 2 and not error_log.current()

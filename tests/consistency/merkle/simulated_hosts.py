@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig, Report
 from quorate.consistency.merkle.ports import Absorbed, BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
@@ -222,7 +222,7 @@ class Pair:
         self.queue = EventQueue()
         self.rng = random.Random(seed)
         self.network = Network(self.queue, self.rng)
-        self.life = Life(self.queue, clock_rate=1.0, clock_offset_s=0.0)
+        self.incarnation = Incarnation(self.queue, clock_rate=1.0, clock_offset_s=0.0)
         self.replicas: dict[str, SmallReplica] = {}
         self.exchanges: dict[str, Exchange] = {}
         for host in ("a", "b"):
@@ -230,8 +230,8 @@ class Pair:
             self.exchanges[host] = exchange = Exchange(
                 replica,
                 send=self.network.sender(host),
-                clock=self.life,
-                scheduler=self.life,
+                clock=self.incarnation,
+                scheduler=self.incarnation,
                 rng=self.rng,
                 config=config,
             )

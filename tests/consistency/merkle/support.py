@@ -9,7 +9,7 @@ from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.replica.definitions import StoreDef
 from tests.consistency.merkle.simulated_hosts import Network
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 
 class Split:
@@ -21,7 +21,7 @@ class Split:
         config: ExchangeConfig | None = None,
     ) -> None:
         self.config = config
-        self.town = Town("a", "b", definitions=definitions)
+        self.town = ReplicaCluster("a", "b", definitions=definitions)
         self.network = Network(self.town.queue, random.Random(1))
         self.exchanges: dict[str, Exchange] = {}
         for host in ("a", "b"):
@@ -29,12 +29,12 @@ class Split:
 
     def attach(self, host: str) -> None:
         place = self.town[host]
-        assert place.life is not None
+        assert place.incarnation is not None
         self.exchanges[host] = exchange = Exchange(
             place.replica,
             send=self.network.sender(host),
-            clock=place.life,
-            scheduler=place.life,
+            clock=place.incarnation,
+            scheduler=place.incarnation,
             rng=random.Random(2),
             config=self.config,
         )

@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskImage, DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.consistency.replica.definitions import Conflict, ReplicaConfig, StoreDef
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import LOG_TABLES, STATE_TABLES, StoreReplica
@@ -59,38 +59,40 @@ class Notes(ReplicaHooks):
 class Place:
     """One host: a disk that survives, and the replica that runs on it now."""
 
-    def __init__(self, town: Town, host_id: str) -> None:
+    def __init__(self, town: ReplicaCluster, host_id: str) -> None:
         self.town = town
         self.id = host_id
         self.disk = DiskModel(random.Random(f"disk {host_id}"), latency_min_s=0.0005)
         self.images: dict[str, DiskImage | None] = {"log": None, "state": None}
         self.wall_offset_s = 0.0
-        self.life: Life | None = None
+        self.incarnation: Incarnation | None = None
         self.starts = 0
         self.start()
 
     def start(self) -> None:
         self.starts += 1
-        life = self.life = Life(self.town.queue, clock_rate=1.0, clock_offset_s=100.0)
+        incarnation = self.incarnation = Incarnation(
+            self.town.queue, clock_rate=1.0, clock_offset_s=100.0
+        )
         place = self
 
         class Clock:
             def monotonic(self) -> float:
-                return life.monotonic()
+                return incarnation.monotonic()
 
             def wall(self) -> float:
-                return life.wall() + place.wall_offset_s
+                return incarnation.wall() + place.wall_offset_s
 
         self.notes = Notes()
-        self.log_engine = self._engine(LOG_TABLES, "log", life)
-        self.state_engine = self._engine(STATE_TABLES, "state", life)
+        self.log_engine = self._engine(LOG_TABLES, "log", incarnation)
+        self.state_engine = self._engine(STATE_TABLES, "state", incarnation)
         self.replica = StoreReplica(
             host_id=self.id,
             log=self.log_engine,
-            state=StateStore(self.state_engine, life, tables=STATE_TABLES),
+            state=StateStore(self.state_engine, incarnation, tables=STATE_TABLES),
             send=lambda peer, parts, bulk: self.town.send(self.id, peer, parts),
             clock=Clock(),
-            scheduler=life,
+            scheduler=incarnation,
             rng=random.Random(f"actor {self.id} {self.starts}"),
             hooks=self.notes,
             config=self.town.config,
@@ -102,18 +104,18 @@ class Place:
         self.replica.start()
         self.town.on_started(self)
 
-    def _engine(self, tables: tuple[str, ...], name: str, life: Life) -> MemoryEngine:
+    def _engine(self, tables: tuple[str, ...], name: str, incarnation: Incarnation) -> MemoryEngine:
         image = self.images[name]
         if image is None:
-            return MemoryEngine(tables, life, self.disk)
-        return MemoryEngine.reopen(image, life, self.disk)
+            return MemoryEngine(tables, incarnation, self.disk)
+        return MemoryEngine.reopen(image, incarnation, self.disk)
 
     def crash(self, policy: CrashPolicy = CrashPolicy.LOST) -> None:
         rng = random.Random(self.starts)
         self.replica.stop()
-        assert self.life is not None
-        self.life.end()
-        self.life = None
+        assert self.incarnation is not None
+        self.incarnation.end()
+        self.incarnation = None
         self.images["log"] = self.log_engine.crash(policy, rng)
         self.images["state"] = self.state_engine.crash(policy, rng)
         self.town.on_stopped(self)
@@ -142,7 +144,7 @@ def value_of(state: KeyState | None) -> Any:
     return values if len(values) > 1 else (values[0] if values else None)
 
 
-class Town:
+class ReplicaCluster:
     """Several hosts and the links between them."""
 
     def __init__(
@@ -183,13 +185,15 @@ class Town:
 
     def send(self, source: str, target: str, parts: dict[str, Any]) -> bool:
         place = self.places.get(target)
-        if place is None or place.life is None or self.is_cut(source, target):
+        if place is None or place.incarnation is None or self.is_cut(source, target):
             return False
         self.sent.append((source, target, parts))
         if self.lose(source, target, parts):
             return True
-        body, life = codec.dumps(parts), place.life
-        self.queue.after(DELAY_S, lambda: life.run(lambda: self._deliver(source, place, body)))
+        body, incarnation = codec.dumps(parts), place.incarnation
+        self.queue.after(
+            DELAY_S, lambda: incarnation.run(lambda: self._deliver(source, place, body))
+        )
         return True
 
     def _deliver(self, source: str, place: Place, body: bytes) -> None:
@@ -204,7 +208,9 @@ class Town:
         return [
             other
             for other in self.places.values()
-            if other is not place and other.life is not None and not self.is_cut(other.id, place.id)
+            if other is not place
+            and other.incarnation is not None
+            and not self.is_cut(other.id, place.id)
         ]
 
     def on_started(self, place: Place) -> None:
@@ -219,7 +225,7 @@ class Town:
     def part(self, one: str, other: str) -> None:
         self.cut.add(frozenset((one, other)))
         for a, b in ((one, other), (other, one)):
-            if self[a].life is not None:
+            if self[a].incarnation is not None:
                 self[a].replica.on_peer(b, up=False)
 
     def isolate(self, host: str) -> None:
@@ -230,7 +236,7 @@ class Town:
     def heal(self) -> None:
         pairs, self.cut = self.cut, set()
         for one, other in (sorted(pair) for pair in pairs):
-            if self[one].life is not None and self[other].life is not None:
+            if self[one].incarnation is not None and self[other].incarnation is not None:
                 self[one].replica.on_peer(other, up=True)
                 self[other].replica.on_peer(one, up=True)
 

@@ -5,9 +5,9 @@ from copy import deepcopy
 import pytest
 
 from quorate.consistency.replica.identity import ActorSelector
-from quorate.consistency.replica.progress import Knowledge
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.ring.placement import Ring
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 
 def snapshot_of_b(town):
@@ -29,7 +29,7 @@ def roll_back_b(town, images):
 
 
 def test_one_silent_member_is_enough_to_prevent_resuming():
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     images, actor = snapshot_of_b(town), town["b"].replica.actor
     town.part("b", "c")
     town["b"].put("only at a", 1)
@@ -50,8 +50,8 @@ def test_one_silent_member_is_enough_to_prevent_resuming():
 @pytest.mark.parametrize("injected", [False, True])
 def test_a_member_that_has_an_update_only_from_an_exchange_does_not_vouch(monkeypatch, injected):
     if injected:
-        monkeypatch.setattr(Knowledge, "saw_ahead", lambda knowledge, vector: None)
-    town = Town("a", "b", "c")
+        monkeypatch.setattr(ReplicationProgress, "saw_ahead", lambda knowledge, vector: None)
+    town = ReplicaCluster("a", "b", "c")
     images, actor = snapshot_of_b(town), town["b"].replica.actor
     town.isolate("b")
     town["b"].put("key", 1)
@@ -68,7 +68,7 @@ def test_a_member_that_has_an_update_only_from_an_exchange_does_not_vouch(monkey
 
 
 def test_a_member_that_the_older_copy_does_not_know_must_vouch_too():
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     images = snapshot_of_b(town)
     town["a"].replica.on_members(["a", "b", "late"])
     town["a"].replica.on_ring(Ring.of(2, ("a", "b", "late")))
@@ -77,7 +77,7 @@ def test_a_member_that_the_older_copy_does_not_know_must_vouch_too():
 
 
 def test_a_log_that_is_older_than_the_states_is_not_resumed(monkeypatch):
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     images, actor = snapshot_of_b(town), town["b"].replica.actor
     town.isolate("b")
     roll_back_b(town, deepcopy(images))
@@ -91,7 +91,7 @@ def test_a_log_that_is_older_than_the_states_is_not_resumed(monkeypatch):
 
 
 def test_states_that_were_ahead_of_the_log_are_covered_after_a_new_actor_is_taken():
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     town.pass_time()
     b, actor = town["b"], town["b"].replica.actor
     b.replica.log.stop()

@@ -13,7 +13,7 @@ from quorate.consistency.replica import local_writes
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.replica.merge import StateMerger
 from quorate.core.errors import WrongType
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 
 def history(seed: int) -> list[object]:
@@ -21,7 +21,7 @@ def history(seed: int) -> list[object]:
     rng, changes = Random(seed), []
     stores = (StoreDef("s"), StoreDef("t", "siblings"))
     config = ReplicaConfig(flush_s=0.3, cache_keys_max=rng.choice((2, 100)))
-    town = Town("a", "b", "c", definitions=stores, config=config)
+    town = ReplicaCluster("a", "b", "c", definitions=stores, config=config)
     for place in town.places.values():
         place.replica.merger._on_change = tell = lambda *change: changes.append(change)
         place.replica.merger._observer = lambda store, tell=tell: tell

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.core import codec
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 from tests.consistency.replica.support import Opened, found_in
 
 KEYS = 2 * ReplicaConfig().flush_slice_keys + 50
@@ -46,7 +46,7 @@ def test_a_host_that_stops_in_a_flush_keeps_what_the_flush_had_not_come_to(tmp_p
 
 def test_the_pause_between_two_commits_grows_with_their_size():
     def commits_in_a_second(size_bytes):
-        town = Town("a")
+        town = ReplicaCluster("a")
         a, update = town.places["a"], None
         for _ in range(5000):
             if update is None or a.notes.durable >= update.seq:
@@ -64,7 +64,7 @@ def test_the_pause_between_two_commits_grows_with_their_size():
 )
 def test_a_flush_leaves_the_loop_to_other_work_unless_it_is_urgent(flush_keys, waited_for, paused):
     config = ReplicaConfig(flush_keys=flush_keys)
-    town = Town("a", config=config)
+    town = ReplicaCluster("a", config=config)
     replica = town["a"].replica
     for number in range(3000):
         town["a"].put(f"k{number}", number)

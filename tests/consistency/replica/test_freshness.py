@@ -5,13 +5,13 @@ folders.
 from __future__ import annotations
 
 from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.progress import Knowledge, Report
+from quorate.consistency.replica.progress import ReplicationProgress, Report
 
 LOST, OWN, NEW = 11, 12, 13
 
 
 def test_of_a_lost_folder_those_answer_who_have_something_of_it() -> None:
-    knowledge = Knowledge()
+    knowledge = ReplicationProgress()
     knowledge.applied.update({LOST: 9, OWN: 4, NEW: 2})
     assert knowledge.orphans([OWN]) == {LOST: 9, NEW: 2}, "nobody said yet whose those are"
     knowledge.reports["a"] = Report(1, {}, {LOST: 9})

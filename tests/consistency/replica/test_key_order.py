@@ -11,15 +11,15 @@ import pytest
 from quorate.bench.guard.count import Steps
 from quorate.consistency.replica import collector
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
-from tests.consistency.replica.replica_tools import Place, Town, value_of
+from tests.consistency.replica.replica_tools import Place, ReplicaCluster, value_of
 
 TOGETHER = "quorate.test"
 STORES = ("s", TOGETHER)
 
 
-def town_of(*hosts: str, **config: object) -> Town:
+def town_of(*hosts: str, **config: object) -> ReplicaCluster:
     definitions = tuple(StoreDef(name) for name in STORES)
-    return Town(*hosts, definitions=definitions, config=ReplicaConfig(**config))  # type: ignore[arg-type]
+    return ReplicaCluster(*hosts, definitions=definitions, config=ReplicaConfig(**config))  # type: ignore[arg-type]
 
 
 def listed(place: Place, store: str, prefix: str = "", size: int = 3) -> list[str]:

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.core import codec
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 SMALL = ReplicaConfig(
     batch_bytes_max=2_000, part_bytes=500, push_bytes_max=600, push_window_bytes=1_500
@@ -17,11 +17,11 @@ SMALL = ReplicaConfig(
 TEXT = [f"word {number} " + "x" * 100 for number in range(60)]
 
 
-def insert(town: Town, host: str, items: list[str], key: str = "text") -> Any:
+def insert(town: ReplicaCluster, host: str, items: list[str], key: str = "text") -> Any:
     return town[host].replica.operate("s", key, "sequence", "insert", [0, items])
 
 
-def pushed_bytes(town: Town, source: str, target: str) -> int:
+def pushed_bytes(town: ReplicaCluster, source: str, target: str) -> int:
     return sum(
         len(body)
         for s, t, parts in town.sent
@@ -31,7 +31,7 @@ def pushed_bytes(town: Town, source: str, target: str) -> int:
 
 
 def test_a_long_insert_travels_in_short_messages_and_appears_at_once() -> None:
-    town = Town("a", "b", "c", config=SMALL)
+    town = ReplicaCluster("a", "b", "c", config=SMALL)
     town.pass_time(0.1)
     update = insert(town, "a", TEXT)
     town["a"].put("next", 1)
@@ -51,7 +51,7 @@ def test_a_long_insert_travels_in_short_messages_and_appears_at_once() -> None:
 
 
 def test_chunks_received_before_a_link_broke_are_not_resent() -> None:
-    town = Town("a", "b", config=SMALL)
+    town = ReplicaCluster("a", "b", config=SMALL)
     town.pass_time(0.1)
     insert(town, "a", TEXT)
     town.pass_time(0.0001)
@@ -70,7 +70,7 @@ def test_chunks_received_before_a_link_broke_are_not_resent() -> None:
 
 @pytest.mark.parametrize("crashes", ["a", "b"])
 def test_a_crash_in_the_middle_costs_a_new_beginning_and_nothing_else(crashes: str) -> None:
-    town = Town("a", "b", config=SMALL)
+    town = ReplicaCluster("a", "b", config=SMALL)
     town.pass_time(0.1)
     insert(town, "a", TEXT)
     while pushed_bytes(town, "a", "b") < 3_000:
@@ -85,7 +85,7 @@ def test_a_crash_in_the_middle_costs_a_new_beginning_and_nothing_else(crashes: s
 
 def test_many_parts_are_shown_as_they_come_when_they_would_take_too_much_memory() -> None:
     """This is how a host of an older version, which does not support parts, behaves."""
-    town = Town("a", "b", config=replace(SMALL, parts_bytes_max=1_500))
+    town = ReplicaCluster("a", "b", config=replace(SMALL, parts_bytes_max=1_500))
     town.pass_time(0.1)
     insert(town, "a", TEXT)
     lengths: set[int] = set()
@@ -96,7 +96,7 @@ def test_many_parts_are_shown_as_they_come_when_they_would_take_too_much_memory(
 
 
 def test_updates_of_one_turn_are_one_batch_however_long_they_are() -> None:
-    town = Town("a", "b", config=SMALL)
+    town = ReplicaCluster("a", "b", config=SMALL)
     town.pass_time(0.1)
     replica = town["a"].replica
     replica.admit(3, 10_000)
@@ -112,7 +112,7 @@ def test_updates_of_one_turn_are_one_batch_however_long_they_are() -> None:
 def test_a_record_of_an_older_log_that_no_message_holds_is_a_gap() -> None:
     """What an earlier version logged whole goes by comparing states, and holds nothing up."""
     old = ReplicaConfig(push_longest_bytes=3_000)
-    town = Town("a", "b", config=old)
+    town = ReplicaCluster("a", "b", config=old)
     town.pass_time(0.1)
     insert(town, "a", TEXT)
     town.pass_time(0.1)

@@ -10,27 +10,27 @@ import pytest
 from quorate.consistency.replica import batches, outgoing, routes
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.ring.placement import Ring
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 SLOW = ReplicaConfig(notices_per_s=4, notices_burst=1)
 WRITES = 300
 
 
-def town_of(count: int, config: ReplicaConfig | None = None, replicas: int = 3) -> Town:
+def town_of(count: int, config: ReplicaConfig | None = None, replicas: int = 3) -> ReplicaCluster:
     hosts = [f"h{number}" for number in range(count)]
-    town = Town(*hosts, config=config, definitions=(StoreDef("s", replicas=replicas),))
+    town = ReplicaCluster(*hosts, config=config, definitions=(StoreDef("s", replicas=replicas),))
     town.pass_time(0.1)
     return town
 
 
-def write(town: Town, keys: list[str]) -> None:
+def write(town: ReplicaCluster, keys: list[str]) -> None:
     """Write each key on the first host, in a commit of its own."""
     for key in keys:
         town["h0"].put(key, key)
         town.pass_time(0.002)
 
 
-def assert_replicated(town: Town, keys: list[str]) -> None:
+def assert_replicated(town: ReplicaCluster, keys: list[str]) -> None:
     writer = town["h0"].replica
     for key in keys:
         for owner in writer.owners("s", key):
@@ -102,7 +102,7 @@ def test_a_host_that_waits_gets_its_notices_at_once(how: str) -> None:
 def test_a_notice_does_not_skip_the_updates_of_a_new_owner() -> None:
     hosts = ("h0", "h1", "h2", "h3")
     stores = (StoreDef("s", replicas=2),)
-    town = Town(*hosts, definitions=stores, config=SLOW, ring=Ring.of(1, hosts[:2]))
+    town = ReplicaCluster(*hosts, definitions=stores, config=SLOW, ring=Ring.of(1, hosts[:2]))
     town.pass_time(0.1)
     write(town, ["first", "second"])
     assert town["h3"].replica.knowledge.seen.get(town["h0"].replica.actor, 0) == 0

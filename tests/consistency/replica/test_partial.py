@@ -11,17 +11,17 @@ from quorate.consistency.replica.definitions import StoreDef
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import ConfigError, LimitExceeded, UsageError
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 HOSTS = ("a", "b", "c", "d", "e")
 
 
-def holders_of(town: Town, key: str) -> set[str]:
+def holders_of(town: ReplicaCluster, key: str) -> set[str]:
     return {host for host in town.places if town[host].get(key) is not None}
 
 
 def test_an_update_goes_to_the_owners_only() -> None:
-    town = Town(*HOSTS)
+    town = ReplicaCluster(*HOSTS)
     town.pass_time(0.1)
     for number in range(60):
         town["a"].put(f"k{number}", number)
@@ -40,7 +40,7 @@ def test_an_update_goes_to_the_owners_only() -> None:
 
 def test_a_new_owner_is_sent_all_retained_updates() -> None:
     ring = Ring.of(1, ("a", "b"))
-    town = Town("a", "b", "c", definitions=(StoreDef("s", replicas=2),), ring=ring)
+    town = ReplicaCluster("a", "b", "c", definitions=(StoreDef("s", replicas=2),), ring=ring)
     town.pass_time(0.1)
     town.part("a", "b")
     town["a"].put("k", 1)
@@ -73,7 +73,7 @@ def test_a_new_owner_is_sent_all_retained_updates() -> None:
     ],
 )
 def test_a_malformed_message_changes_nothing(parts: dict[str, Any]) -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("k", 1)
     town.pass_time(0.5)
     before = town["a"].replica.applied.copy()
@@ -84,7 +84,7 @@ def test_a_malformed_message_changes_nothing(parts: dict[str, Any]) -> None:
 
 
 def test_updates_of_an_unknown_actor_are_refused() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.2)
     update = ["s", "k", 0, 1, 5, {99: 1}, b"\x01", None, None]
     body = encode_batch(Batch(99, 0, 1, 5, [update]))
@@ -97,7 +97,7 @@ def test_updates_of_an_unknown_actor_are_refused() -> None:
 
 
 def test_wrong_use_is_a_clear_error() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     with pytest.raises(UsageError, match="never defined"):
         town["a"].put("k", 1, store="other")
     with pytest.raises(UsageError, match="bytes"):
@@ -109,7 +109,7 @@ def test_wrong_use_is_a_clear_error() -> None:
 
 
 def test_an_older_copy_of_the_folder_becomes_another_actor() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["a"].put("k", 1)
     town.pass_time(0.5)
@@ -133,7 +133,7 @@ def test_an_older_copy_of_the_folder_becomes_another_actor() -> None:
 
 
 def test_a_store_declared_lww_later_shows_one_value() -> None:
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     town.pass_time(0.1)
     town.part("a", "b")
     town["a"].replica.define(StoreDef("late", "siblings"))
@@ -151,7 +151,7 @@ def test_a_store_declared_lww_later_shows_one_value() -> None:
 
 def test_a_state_absorbed_before_a_crash_is_not_mistaken_for_collected() -> None:
     """The cut on disk may cover what an exchange brought while the partition was not whole here."""
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("old", 1)
     town["a"].replica.operate("s", "n", "pn_counter", "increment", [9])
     town.pass_time(0.5)
@@ -176,7 +176,7 @@ def test_a_state_absorbed_before_a_crash_is_not_mistaken_for_collected() -> None
     "name", [["", "k"], ["s" * 60, "k"], ["s", ""], ["s", "k" * 500], [7, "k"]]
 )
 def test_names_from_outside_are_looked_at(name: list[Any]) -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     wire = ["register", [[5, 1, 1, b"\x01", None]], [5, 1]]
     with pytest.raises(UsageError):
         town["a"].replica.absorb([[*name, wire]], lambda done: None)
@@ -184,7 +184,7 @@ def test_names_from_outside_are_looked_at(name: list[Any]) -> None:
 
 
 def test_an_older_ring_than_what_was_dropped_is_not_believed() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["c"].put("k", 1)
     town.pass_time(0.5)
     later = Ring.of(2, ("a", "b"))
@@ -198,7 +198,7 @@ def test_an_older_ring_than_what_was_dropped_is_not_believed() -> None:
 
 def test_a_sender_keeps_to_its_ring_after_a_restart() -> None:
     ring = Ring.of(1, ("a", "b"))
-    town = Town("a", "b", "c", definitions=(StoreDef("s", replicas=2),), ring=ring)
+    town = ReplicaCluster("a", "b", "c", definitions=(StoreDef("s", replicas=2),), ring=ring)
     town.pass_time(0.1)
     moved = Ring.of(2, ("a", "c"))
     for host in "abc":
@@ -219,7 +219,7 @@ def test_a_sender_keeps_to_its_ring_after_a_restart() -> None:
 @pytest.mark.parametrize("outdated", [False, True])
 def test_a_host_with_an_outdated_ring_adopts_no_tombstone_cut(outdated):
     """Its peers already leave out updates that it still believes it is sent."""
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     if outdated:
         town["a"].replica.on_ring(Ring.of(5, "ab"))
     town["a"].put("k", 1)

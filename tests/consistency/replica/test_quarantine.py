@@ -12,7 +12,7 @@ import pytest
 from quorate.consistency.crdt.base import BY_CODE, BY_KIND
 from quorate.consistency.crdt.sets import OrSet
 from quorate.core.errors import Unreadable, UsageError
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 KIND, CODE = "later_set", 4711
 
@@ -43,7 +43,7 @@ def _forgotten() -> Iterator[None]:
     known(to_all=False)
 
 
-def add(town: Town, host: str, item: str) -> None:
+def add(town: ReplicaCluster, host: str, item: str) -> None:
     known(to_all=True)
     town[host].replica.operate("s", "new", KIND, "add", [item])
     known(to_all=False)
@@ -52,7 +52,7 @@ def add(town: Town, host: str, item: str) -> None:
 def test_an_update_of_a_later_version_is_quarantined_reported_on_both_sides_and_read_later() -> (
     None
 ):
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     town.pass_time(0.1)
     town["a"].put("before", 1)
     add(town, "a", "x")
@@ -87,7 +87,7 @@ def test_an_update_of_a_later_version_is_quarantined_reported_on_both_sides_and_
 
 
 def test_an_exchange_quarantines_only_the_unreadable_state() -> None:
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     town.pass_time(0.1)
     town.part("a", "b")
     known(to_all=True)
@@ -113,7 +113,7 @@ def test_an_exchange_quarantines_only_the_unreadable_state() -> None:
 
 def test_a_quarantined_state_is_never_reported_as_collected() -> None:
     """After it had collected a tombstone, a host takes what is not there for deleted."""
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     town.pass_time(0.1)
     add(town, "a", "x")
     town["a"].put("old", 1)
@@ -128,6 +128,6 @@ def test_a_quarantined_state_is_never_reported_as_collected() -> None:
 
 
 def test_a_malformed_state_is_refused() -> None:
-    town = Town("a", "b")
+    town = ReplicaCluster("a", "b")
     with pytest.raises(UsageError):
         town["b"].replica.absorb([["s", "k"]], lambda result: None)

@@ -9,11 +9,11 @@ import pytest
 from quorate.consistency.replica import redo_log
 from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core import codec
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 
 def test_an_update_reaches_every_owner_after_its_own_sync() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     update = town["a"].put("k", {"qty": 1})
     assert town["a"].get("k") == {"qty": 1}
@@ -29,7 +29,7 @@ def test_an_update_reaches_every_owner_after_its_own_sync() -> None:
 
 
 def test_the_log_keeps_what_an_absent_owner_lacks() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["c"].crash()
     for number in range(50):
@@ -47,7 +47,7 @@ def test_the_log_keeps_what_an_absent_owner_lacks() -> None:
 
 def test_an_absent_owner_costs_disk_and_not_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(redo_log, "FRESH_BYTES_MAX", 2_000)
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["c"].crash()
     for number in range(60):
@@ -63,7 +63,7 @@ def test_an_absent_owner_costs_disk_and_not_memory(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_crash_keeps_what_was_acknowledged_and_numbers_go_on() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town.isolate("a")
     first = town["a"].put("k", "kept")
@@ -83,7 +83,7 @@ def test_a_crash_keeps_what_was_acknowledged_and_numbers_go_on() -> None:
 
 
 def test_states_on_disk_need_no_log() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     for number in range(300):
         town["a"].put(f"k{number}", number)
     town.pass_time(5.0)
@@ -101,7 +101,7 @@ def test_states_on_disk_need_no_log() -> None:
 
 
 def test_concurrent_writes_are_resolved_alike_and_reported() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town.isolate("a")
     town["a"].put("k", "from a")
@@ -118,7 +118,7 @@ def test_concurrent_writes_are_resolved_alike_and_reported() -> None:
 
 
 def test_a_lost_message_is_resent() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     lost: list[object] = []
 
@@ -140,7 +140,7 @@ def test_a_lost_message_is_resent() -> None:
 
 
 def test_a_clock_an_hour_ahead_is_refused_and_nothing_is_lost() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["a"].crash()
     town["a"].wall_offset_s = 3600.0
@@ -164,7 +164,7 @@ def test_a_clock_an_hour_ahead_is_refused_and_nothing_is_lost() -> None:
 
 
 def test_a_refused_clock_stays_refused_during_a_partition() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["a"].crash()
     town["a"].wall_offset_s = 3600.0
@@ -183,7 +183,7 @@ def test_a_refused_clock_stays_refused_during_a_partition() -> None:
 
 
 def test_a_future_stamp_is_not_carried_on_by_a_session() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     hour = 3600 * 1000 << 16
     with pytest.raises(ClockAhead):
@@ -194,7 +194,7 @@ def test_a_future_stamp_is_not_carried_on_by_a_session() -> None:
 
 
 def test_a_clock_that_began_behind_is_set_right_by_the_wall_and_its_peers() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["a"].crash()
     town["a"].wall_offset_s = -600.0
@@ -211,7 +211,7 @@ def test_a_clock_that_began_behind_is_set_right_by_the_wall_and_its_peers() -> N
 
 
 def test_a_host_writes_again_as_soon_as_those_that_refused_its_clock_were_set_right() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town.start_behind("bc")  # two clocks that are behind refuse the one that is right
     town.pass_time(1.0)
@@ -225,7 +225,7 @@ def test_a_host_writes_again_as_soon_as_those_that_refused_its_clock_were_set_ri
 
 
 def test_a_tombstone_goes_when_every_owner_has_it() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("k", 1)
     town.pass_time(0.5)
     town["b"].put("k", None)
@@ -239,7 +239,7 @@ def test_a_tombstone_goes_when_every_owner_has_it() -> None:
 
 
 def test_a_tombstone_stays_while_an_owner_is_away() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("k", 1)
     town.pass_time(0.5)
     town["c"].crash()
@@ -252,7 +252,7 @@ def test_a_tombstone_stays_while_an_owner_is_away() -> None:
 
 
 def test_a_wiped_host_is_another_actor() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("k", 1)
     town.pass_time(0.5)
     before = town["a"].replica.actor
@@ -266,7 +266,7 @@ def test_a_wiped_host_is_another_actor() -> None:
 
 
 def test_memory_acknowledgements_cost_the_actor_after_a_crash() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     told: list[int] = []
     town["a"].replica.mark_volatile(lambda: told.append(1))
     town.pass_time(0.1)
@@ -284,7 +284,7 @@ def test_memory_acknowledgements_cost_the_actor_after_a_crash() -> None:
 
 
 def test_a_full_disk_refuses_and_recovers() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     town["a"].disk.full = True
     update = town["a"].put("k", 1)
@@ -298,7 +298,7 @@ def test_a_full_disk_refuses_and_recovers() -> None:
 
 
 def test_freshness_is_measured_by_progress() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     hosts = ["b", "c"]
     start = town["a"].replica.now()
@@ -318,7 +318,7 @@ def test_freshness_is_measured_by_progress() -> None:
 
 
 def test_updates_of_one_key_in_one_turn_are_sent_once() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town.pass_time(0.1)
     replica = town["a"].replica
     for number in range(100):
@@ -338,7 +338,7 @@ def test_updates_of_one_key_in_one_turn_are_sent_once() -> None:
 
 
 def test_hosts_that_all_began_behind_write_again_over_what_they_stamped_before() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("k", 1)
     town.pass_time(0.5)
     town.start_behind("abc")
@@ -354,7 +354,7 @@ def test_hosts_that_all_began_behind_write_again_over_what_they_stamped_before()
 
 def test_a_replica_remembers_a_reported_deletion() -> None:
     """Two hosts of four have let it go, one of them only because it was told."""
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     town["a"].put("k", 1)
     town.pass_time(0.5)
     stale = town["c"].replica.export("s", "k")
@@ -371,7 +371,7 @@ def test_a_replica_remembers_a_reported_deletion() -> None:
 
 
 def test_a_register_wins_against_a_crdt_that_its_writer_had_collected() -> None:
-    town = Town("a", "b", "c")
+    town = ReplicaCluster("a", "b", "c")
     actor = town["a"].replica.actor
     town["a"].replica.operate("s", "k", "or_set", "add", ["x"])
     town["a"].put("k", None)

@@ -10,12 +10,12 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
 from quorate.consistency.ring.ports import HostReport
-from quorate.consistency.ring.rebalancer import Mover, MoverConfig, MoverHooks
+from quorate.consistency.ring.rebalancer import Rebalancer, RebalancerConfig, RebalancerHooks
 from tests.consistency.merkle.simulated_hosts import Network, SmallReplica
 
 STORE = "s"
@@ -135,7 +135,7 @@ class LoggingReplica(SmallReplica):
                 self.asked[peer][1].difference_update(message["seqs"])
 
 
-class Hooks(MoverHooks):
+class Hooks(RebalancerHooks):
     def __init__(self) -> None:
         self.readied: list[int] = []
         self.problems: list[str] = []
@@ -152,39 +152,39 @@ class Host:
 
     def __init__(self, name: str, cluster: Cluster) -> None:
         self.name, self.cluster = name, cluster
-        self.life = Life(cluster.queue, clock_rate=1.0, clock_offset_s=10.0)
+        self.incarnation = Incarnation(cluster.queue, clock_rate=1.0, clock_offset_s=10.0)
         self.replica = LoggingReplica(name, cluster)
         send = cluster.network.sender(name)
         self.exchange = Exchange(
             self.replica,
             send=send,
-            clock=self.life,
-            scheduler=self.life,
+            clock=self.incarnation,
+            scheduler=self.incarnation,
             rng=cluster.rng,
             config=cluster.exchange_config,
         )
         self.hooks = Hooks()
-        self.mover = Mover(
+        self.mover = Rebalancer(
             host_id=name,
             data=self.replica,
             exchange=self.exchange,
             send=send,
-            clock=self.life,
-            scheduler=self.life,
+            clock=self.incarnation,
+            scheduler=self.incarnation,
             rng=cluster.rng,
             hooks=self.hooks,
             config=cluster.mover_config,
         )
         self.replica.whole = lambda partition: self.mover.ready(partition, cluster.replicas)
-        self.coordinator = RingCoordinator(name, self.life, cluster.coordinator_config)
+        self.coordinator = RingCoordinator(name, self.incarnation, cluster.coordinator_config)
         self.ring_delay_s = 0.0
         cluster.network.receive[name] = self._receive
         self.mover.start()
-        self.life.call_later(0.1, self._beat)
+        self.incarnation.call_later(0.1, self._beat)
         self._push()
 
     def _receive(self, peer: str, message: dict[str, Any]) -> None:
-        if not self.life.over:
+        if not self.incarnation.over:
             if message["k"] == "ae":
                 self.exchange.on_message(peer, message)
             elif message["k"] == "rescanned":
@@ -194,10 +194,10 @@ class Host:
 
     def _push(self) -> None:
         self.replica.push()
-        self.life.call_later(PUSH_S, self._push)
+        self.incarnation.call_later(PUSH_S, self._push)
 
     def _beat(self) -> None:
-        self.life.call_later(0.1, self._beat)
+        self.incarnation.call_later(0.1, self._beat)
         self.cluster.beat(self)
 
     def take_ring(self, ring: Ring) -> None:
@@ -215,13 +215,13 @@ class Cluster:
         *,
         seed: int = 1,
         replicas: int = 2,
-        mover: MoverConfig | None = None,
+        mover: RebalancerConfig | None = None,
         exchange: ExchangeConfig | None = None,
     ) -> None:
         self.queue, self.rng = EventQueue(), random.Random(seed)
         self.network = Network(self.queue, self.rng)
         self.replicas = replicas
-        self.mover_config = mover or MoverConfig(anti_entropy_s=5.0, dead_after_s=20.0)
+        self.mover_config = mover or RebalancerConfig(anti_entropy_s=5.0, dead_after_s=20.0)
         self.exchange_config = exchange or ExchangeConfig(request_timeout_s=0.5)
         self.coordinator_config = CoordinatorConfig(dead_after_s=20.0)
         self.ring: Ring | None = None
@@ -256,19 +256,19 @@ class Cluster:
             self.rings.append(self.ring)
         if self.ring is not None:
             ring = self.ring
-            host.life.call_later(host.ring_delay_s, lambda: host.take_ring(ring))
+            host.incarnation.call_later(host.ring_delay_s, lambda: host.take_ring(ring))
 
     def _linked(self, one: str, other: str) -> bool:
         cut = self.network.cut
-        up = not self.hosts[one].life.over and not self.hosts[other].life.over
+        up = not self.hosts[one].incarnation.over and not self.hosts[other].incarnation.over
         return up and (one, other) not in cut and (other, one) not in cut
 
     def _leader(self) -> Host | None:
         """The first host that reaches most of the members."""
         for name, host in sorted(self.hosts.items()):
             reached = [p for p in self.hosts if p == name or self._linked(name, p)]
-            known = [p for p in reached if p in self.members and not self.hosts[p].life.over]
-            if not host.life.over and 2 * len(known) > len(self.members):
+            known = [p for p in reached if p in self.members and not self.hosts[p].incarnation.over]
+            if not host.incarnation.over and 2 * len(known) > len(self.members):
                 return host
         return None
 
@@ -281,7 +281,7 @@ class Cluster:
 
     def kill(self, name: str) -> None:
         """Remove the host permanently, with its disk."""
-        self.hosts[name].life.end()
+        self.hosts[name].incarnation.end()
         self.hosts[name].exchange.stop()
 
     def cut_off(self, name: str) -> None:
@@ -316,7 +316,7 @@ class Cluster:
         ring = self.ring
         if ring is None or ring.before is not None or self.queue.now < 1:
             return False
-        alive = {name for name, host in self.hosts.items() if not host.life.over}
+        alive = {name for name, host in self.hosts.items() if not host.incarnation.over}
         present = {n for n in alive & self.members if not self.hosts[n].mover.leaving}
         return set(ring.hosts) == present and all(
             self.hosts[name].replica.ring == ring and self.hosts[name].mover.report().ready
@@ -329,7 +329,7 @@ class Cluster:
         return [
             name
             for name, host in self.hosts.items()
-            if not host.life.over and host.replica.everything(STORE).get(key) == value
+            if not host.incarnation.over and host.replica.everything(STORE).get(key) == value
         ]
 
     def missing(self) -> dict[str, set[str]]:
@@ -339,7 +339,7 @@ class Cluster:
         have = {
             name: host.replica.everything(STORE)
             for name, host in self.hosts.items()
-            if not host.life.over
+            if not host.incarnation.over
         }
         found: dict[str, set[str]] = {}
         for key, value in self.written.items():

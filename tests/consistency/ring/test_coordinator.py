@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator, View, decide
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.ports import HostReport
@@ -108,8 +108,8 @@ class CoordinatorHarness:
 
     def __init__(self) -> None:
         self.queue = EventQueue()
-        self.life = Life(self.queue, clock_rate=1.0, clock_offset_s=100.0)
-        self.coordinator = RingCoordinator("a", self.life)
+        self.incarnation = Incarnation(self.queue, clock_rate=1.0, clock_offset_s=100.0)
+        self.coordinator = RingCoordinator("a", self.incarnation)
         self.coordinator.on_members("abc")
         self.coordinator.on_quorum(True)
         self.coordinator.on_leader(True)

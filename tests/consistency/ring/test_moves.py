@@ -7,9 +7,9 @@ import random
 import pytest
 
 from quorate.consistency.merkle.exchange import ExchangeConfig
-from quorate.consistency.ring.missing_shards import Absent
+from quorate.consistency.ring.missing_shards import AbsentMembers
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
-from quorate.consistency.ring.rebalancer import MoverConfig
+from quorate.consistency.ring.rebalancer import RebalancerConfig
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
 from quorate.core.errors import UsageError
@@ -227,7 +227,7 @@ def lone_updates_survive(cluster: Cluster) -> bool:
     return not cluster.missing()
 
 
-QUIET = MoverConfig(anti_entropy_s=1e6, dead_after_s=20.0)
+QUIET = RebalancerConfig(anti_entropy_s=1e6, dead_after_s=20.0)
 
 
 def test_keys_that_only_a_returning_host_has_are_handed_over() -> None:
@@ -235,7 +235,9 @@ def test_keys_that_only_a_returning_host_has_are_handed_over() -> None:
 
 
 def test_mutant_dropping_at_once_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Absent, "on_spoke", lambda *of: None)  # or they ask for it themselves
+    monkeypatch.setattr(
+        AbsentMembers, "on_spoke", lambda *of: None
+    )  # or they ask for it themselves
     monkeypatch.setattr(ShardRelease, "_is_shown", lambda *of: True)
     assert not lone_updates_survive(Cluster("abcd", mover=QUIET))
 
@@ -270,7 +272,7 @@ def test_a_returning_host_counts_as_heard_once_all_its_updates_arrive() -> None:
 
 
 def test_mutant_heard_at_its_word_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Absent, "_sources", lambda *of: set[str]())
+    monkeypatch.setattr(AbsentMembers, "_sources", lambda *of: set[str]())
     assert not heard_means_complete(Cluster("abcd", mover=QUIET))
 
 

@@ -11,11 +11,11 @@ import random
 
 import pytest
 
-from quorate.consistency.ring.rebalancer import MoverConfig
+from quorate.consistency.ring.rebalancer import RebalancerConfig
 from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
 SEEDS = range(100 if os.environ.get("QUORATE_SOAK") else 4)
-CONFIG = MoverConfig(anti_entropy_s=6.0, dead_after_s=20.0)
+CONFIG = RebalancerConfig(anti_entropy_s=6.0, dead_after_s=20.0)
 
 
 class Nemesis:
@@ -30,7 +30,7 @@ class Nemesis:
         self.drained: list[str] = []
 
     def alive(self) -> list[str]:
-        return [n for n, h in self.cluster.hosts.items() if not h.life.over]
+        return [n for n, h in self.cluster.hosts.items() if not h.incarnation.over]
 
     def serving(self) -> list[str]:
         return [n for n in self.alive() if not self.cluster.hosts[n].mover.leaving]

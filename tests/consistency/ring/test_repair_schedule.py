@@ -6,11 +6,11 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.consistency.ring.rebalancer import MoverConfig
-from quorate.consistency.ring.repair_schedule import Maintenance
+from quorate.consistency.ring.rebalancer import RebalancerConfig
+from quorate.consistency.ring.repair_schedule import RepairSchedule
 from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
-QUIET = MoverConfig(anti_entropy_s=1e6, dead_after_s=1e6)
+QUIET = RebalancerConfig(anti_entropy_s=1e6, dead_after_s=1e6)
 
 
 def same_everywhere(cluster: Cluster) -> bool:
@@ -26,7 +26,7 @@ def lose(cluster: Cluster, host: str, keys: int) -> None:
 
 
 def test_now_and_then_hosts_compare_by_themselves() -> None:
-    cluster = Cluster(replicas=3, mover=MoverConfig(anti_entropy_s=10.0))
+    cluster = Cluster(replicas=3, mover=RebalancerConfig(anti_entropy_s=10.0))
     cluster.fill(50)
     lose(cluster, "b", 20)
     assert not same_everywhere(cluster)
@@ -103,7 +103,7 @@ def test_where_owners_differ_a_gap_earns_the_vector_of_that_peer_alone() -> None
 
 
 def test_with_all_others_compared_all_vectors_are_earned() -> None:
-    cluster = Cluster("abcd", replicas=2, mover=MoverConfig(anti_entropy_s=2.0))
+    cluster = Cluster("abcd", replicas=2, mover=RebalancerConfig(anti_entropy_s=2.0))
     cluster.fill(300)
     cluster.run(1)
     for host in cluster.hosts.values():
@@ -142,17 +142,17 @@ def test_a_vector_is_earned_only_for_what_is_here() -> None:
 def test_mutant_a_vector_earned_by_half_a_comparison_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    whole = Maintenance._sync  # pyright: ignore[reportPrivateUsage]
-    earn = Maintenance._earn  # pyright: ignore[reportPrivateUsage]
+    whole = RepairSchedule._sync  # pyright: ignore[reportPrivateUsage]
+    earn = RepairSchedule._earn  # pyright: ignore[reportPrivateUsage]
 
-    def shared_only(self: Maintenance, peer: str, placement: object) -> None:
+    def shared_only(self: RepairSchedule, peer: str, placement: object) -> None:
         gaps, self._gaps = self._gaps, set()  # pyright: ignore[reportPrivateUsage]
         whole(self, peer, placement)  # pyright: ignore[reportArgumentType]
         self._gaps = gaps  # pyright: ignore[reportPrivateUsage]
 
-    monkeypatch.setattr(Maintenance, "_sync", shared_only)
+    monkeypatch.setattr(RepairSchedule, "_sync", shared_only)
     monkeypatch.setattr(
-        Maintenance,
+        RepairSchedule,
         "_earn",
         lambda self, peer, ring, reports, _: earn(self, peer, ring, reports, True),
     )

@@ -20,7 +20,7 @@ from quorate.consistency.store.forward import packed, unpacked
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from tests.consistency.store.conftest import StoreCluster
-from tests.core.wire.any_value import VALUES, told
+from tests.core.wire.any_value import VALUES, comparable
 
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 25
 EntryPoint = Callable[[Host, Host, str, Any], Awaitable[Any]]
@@ -30,7 +30,7 @@ EntryPoint = Callable[[Host, Host, str, Any], Awaitable[Any]]
 async def kv(a: Host, b: Host, name: str, value: Any) -> Any:
     await a.kv.put(name, value)
     (record,) = await b.kv.range(name)
-    assert told(record.value) == told(await b.kv.get(name))
+    assert comparable(record.value) == comparable(await b.kv.get(name))
     return record.value
 
 
@@ -52,7 +52,7 @@ async def names(a: Host, b: Host, name: str, value: Any) -> Any:
     await a.registry.register(name, value, meta=[value])
     found = await b.registry.whereis(name, level="linearizable")
     assert found is not None
-    assert told(found.meta) == told([value])
+    assert comparable(found.meta) == comparable([value])
     return found.value
 
 
@@ -68,7 +68,9 @@ def store(level: Any) -> EntryPoint:
         receipt = await where.put(name, value, consistency=level, **options)
         session = b.session(receipt.token)
         entry = await b.store("doors").get_entry(name, session=session)
-        assert told(entry.value) == told(await b.store("doors").get(name, session=session))
+        assert comparable(entry.value) == comparable(
+            await b.store("doors").get(name, session=session)
+        )
         return entry.value
 
     return door
@@ -158,7 +160,7 @@ def test_a_value_round_trips_or_is_refused(world: StoreCluster, door: str) -> No
         except UsageError as refused:
             assert "levels" in str(refused) or isinstance(refused, LimitExceeded)
         else:
-            assert told(found) == told(stored)
+            assert comparable(found) == comparable(stored)
 
     scenario()
 
@@ -209,4 +211,4 @@ def test_an_operation_that_is_sent_to_an_owner_fits_a_message(args: list[Any]) -
         {"type": "call", "args": ["s", "k", [1], ["op", "or_map", "update", sent]]}
     )
     _, _, _, call = codec.loads(message)["args"]
-    assert told(unpacked(call[3])) == told(codec.decode_value(codec.recode(args)))
+    assert comparable(unpacked(call[3])) == comparable(codec.decode_value(codec.recode(args)))

@@ -15,7 +15,7 @@ import pytest
 from quorate import Host, Unreadable
 from quorate.consistency.crdt import values as crdt_values
 from quorate.core import codec
-from tests.core.wire.any_value import nested, told
+from tests.core.wire.any_value import comparable, nested
 from tests.scenarios import run_real
 
 READ = {
@@ -34,7 +34,7 @@ def same(found: dict[str, Any]) -> None:
         if name in LOST:
             assert isinstance(value, Unreadable)
         else:
-            assert told(value) == told(VALUES[name])
+            assert comparable(value) == comparable(VALUES[name])
 
 
 async def write(folder: Path) -> None:

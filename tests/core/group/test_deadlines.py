@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.core.group.deadlines import Deadlines
 
 
@@ -25,7 +25,7 @@ class Call:
 
 def test_a_call_that_ends_may_take_itself_and_others_out() -> None:
     queue = EventQueue()
-    life = Life(queue, clock_rate=1.0, clock_offset_s=0.0)
+    life = Incarnation(queue, clock_rate=1.0, clock_offset_s=0.0)
     deadlines = Deadlines(life, life)
     spared = Call()
     calls = [Call(), Call(spared), spared, Call()]
@@ -38,7 +38,7 @@ def test_a_call_that_ends_may_take_itself_and_others_out() -> None:
 
 def test_one_call_that_waits_long_keeps_no_buckets_of_others():
     queue = EventQueue()
-    life = Life(queue, clock_rate=1.0, clock_offset_s=0.0)
+    life = Incarnation(queue, clock_rate=1.0, clock_offset_s=0.0)
     deadlines, long = Deadlines(life, life), Call()
     deadlines.add(60.0, long)
     for tenth in range(1, 100):

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.guard.virtual_loop import LoopClock
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.core.errors import (
     NotCommitted,
     OutcomeUnknown,
@@ -190,7 +190,7 @@ def test_a_late_copy_of_a_question_is_not_carried_out_again() -> None:
     """A broken connection may deliver its data long after the new one has taken over (S2)."""
     done: list[list[object]] = []
     queue = EventQueue()
-    life = Life(queue, clock_rate=1.0, clock_offset_s=0.0)
+    life = Incarnation(queue, clock_rate=1.0, clock_offset_s=0.0)
     requests = Requests(
         host_id="a",
         send=lambda peer, message: True,

@@ -15,7 +15,7 @@ from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import TimestampedRecords
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.workload import random_command
 
@@ -29,7 +29,7 @@ ODD = (
     *(commands.put("a", "text"), (*commands.put("a", b""), 0), commands.put("a", b"")[:1]),
     *(commands.put_stamped("a", b"", 1, "", version=one) for one in (0, 3, -2, -1.0, None)),
     *(commands.put_stamped("a", b"", stamp, "") for stamp in (-1, True, 1 << 62)),
-    *(commands.put_stamped("a", b"", 1, ns) for ns in (TOLD, "\0", "n" * 49, 0)),
+    *(commands.put_stamped("a", b"", 1, ns) for ns in (AGENT_MESSAGES, "\0", "n" * 49, 0)),
     *(commands.lease_grant(1000, 7), commands.lease_revoke(7), commands.delete("a")),
 )
 
@@ -84,7 +84,7 @@ def seen(harness, batches):
         applied = one.apply(one.applied_index + 1, 1 << 33, batches)
     except QuorateError as error:
         return repr(error)
-    told = one._fx.agent_told
+    told = one._fx.agent_messages
     return codec.dumps([applied, one.entry_events, one.digest_at(one.applied_index), told])
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.core.raft.forwarding import SUBMIT_MAX_WAIT_S, Forwarder
 from quorate.core.raft.reject_reasons import Refusal
 
@@ -35,7 +35,7 @@ class Wire:
 
     def __init__(self) -> None:
         self.engine = Leader()
-        self.clock = Life(EventQueue(), clock_rate=1.0, clock_offset_s=0.0)
+        self.clock = Incarnation(EventQueue(), clock_rate=1.0, clock_offset_s=0.0)
         self.a = self._host(lambda _, message: self.b.on_message("a", message), 0)
         self.start_b(0)
 

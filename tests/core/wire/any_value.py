@@ -61,16 +61,19 @@ VALUES = INNER | st.builds(nested, INNER, st.integers(26, 34))
 """Some of them are too deep, and must be refused."""
 
 
-def told(value: object) -> object:
+def comparable(value: object) -> object:
     """Return a form that is equal only for values that a reader cannot tell apart.
 
     Type, sign, digits and UTC offset matter. A tuple equals a list.
     """
     if isinstance(value, list | tuple):
-        return ["list", *map(told, cast("list[object]", value))]
+        return ["list", *map(comparable, cast("list[object]", value))]
     if isinstance(value, dict):
         pairs = cast("dict[object, object]", value).items()
-        return ["dict", *sorted(([told(key), told(one)] for key, one in pairs), key=repr)]
+        return [
+            "dict",
+            *sorted(([comparable(key), comparable(one)] for key, one in pairs), key=repr),
+        ]
     if isinstance(value, dt.datetime):
         return ["datetime", value.isoformat()]
     return [type(value).__name__, repr(value)]

@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from quorate.core import codec
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.value_checks import VALUE_DEPTH_MAX
-from tests.core.wire.any_value import VALUES, nested, told
+from tests.core.wire.any_value import VALUES, comparable, nested
 
 pytestmark = pytest.mark.sockets
 
@@ -66,8 +66,8 @@ def test_an_accepted_value_round_trips(value: object) -> None:
         assert "levels" in str(refused)
         return
     found = codec.decode_value(data)
-    assert told(found) == told(value)
-    assert told(codec.decode_value(codec.encode_value(found))) == told(value)
+    assert comparable(found) == comparable(value)
+    assert comparable(codec.decode_value(codec.encode_value(found))) == comparable(value)
 
 
 @given(VALUES)
@@ -79,7 +79,7 @@ def test_a_host_of_the_released_version_reads_what_is_taken(value: object) -> No
     except UsageError:
         return
     found = codec.loads(data, depth_max=VALUE_DEPTH_MAX)
-    assert told(found) == told(value) or "Decimal('-0" in repr(value)
+    assert comparable(found) == comparable(value) or "Decimal('-0" in repr(value)
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_a_value_that_cannot_round_trip_is_refused_with_its_path(value: object, 
     ids=repr,
 )
 def test_a_converted_value_comes_back_as_its_base_type(value: Any, plain: Any) -> None:
-    assert told(codec.decode_value(codec.encode_value(value))) == told(plain)
+    assert comparable(codec.decode_value(codec.encode_value(value))) == comparable(plain)
 
 
 def test_the_same_moment_comes_back_with_its_offset_in_place_of_the_zone() -> None:
@@ -168,7 +168,7 @@ def test_values_that_the_first_release_wrote_but_could_not_read_are_read(value: 
     data = cbor2.dumps(value)  # as it did, after a look that let it through
     with pytest.raises(codec.Malformed):
         codec.loads(data)
-    assert told(codec.decode_value(data)) == told(value)
+    assert comparable(codec.decode_value(data)) == comparable(value)
 
 
 def test_an_unreadable_value_is_described_and_hides_no_others() -> None:

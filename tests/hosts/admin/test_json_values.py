@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from quorate.core.codec import decode_value, encode_value
 from quorate.core.errors import Unreadable, UsageError
 from quorate.hosts.admin.json_values import from_json, parse, to_json
-from tests.core.wire.any_value import VALUES, told
+from tests.core.wire.any_value import VALUES, comparable
 
 pytestmark = pytest.mark.sockets
 
@@ -23,7 +23,7 @@ def test_every_value_survives_the_way_through_json(value: object) -> None:
     except UsageError:
         return
     back = from_json(parse(json.dumps(to_json(stored))))
-    assert told(back) == told(stored)
+    assert comparable(back) == comparable(stored)
 
 
 def test_nan_survives_too() -> None:

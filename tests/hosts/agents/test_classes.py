@@ -35,12 +35,12 @@ class Cart(quorate.Agent):
     async def _private(self) -> None: ...
 
 
-def look_at(cls: object) -> AgentClass:
-    return checked.look_at(cls, BASE)
+def inspect_class(cls: object) -> AgentClass:
+    return checked.inspect_class(cls, BASE)
 
 
 def test_the_table_of_a_class() -> None:
-    found = look_at(Cart)
+    found = inspect_class(Cart)
     assert found.kind == f"{__name__}:Cart"
     assert {name: (m.shared, m.waits) for name, m in found.methods.items()} == {
         "add": (False, True),
@@ -52,7 +52,7 @@ def test_the_table_of_a_class() -> None:
 
 def test_the_error_for_an_unknown_method_lists_the_known_ones() -> None:
     with pytest.raises(UsageError, match="no method 'totl'; did you mean 'total'"):
-        look_at(Cart).method("totl")
+        inspect_class(Cart).method("totl")
 
 
 @pytest.mark.parametrize(
@@ -69,22 +69,22 @@ def test_the_error_for_an_unknown_method_lists_the_known_ones() -> None:
 def test_an_invalid_class_option_is_refused_at_once(name: str, value: Any, says: str) -> None:
     cls = type("Wrong", (quorate.Agent,), {name: value, "__module__": __name__})
     with pytest.raises(UsageError, match=says):
-        look_at(cls)
+        inspect_class(cls)
 
 
 def test_hooks_wait_and_messages_answer_once() -> None:
     plain_hook = type("Hook", (quorate.Agent,), {"on_start": lambda self: None})
     with pytest.raises(UsageError, match="on_start must be an async method"):
-        look_at(plain_hook)
+        inspect_class(plain_hook)
 
     class Stream(quorate.Agent):
         def numbers(self) -> Any:
             yield 1
 
     with pytest.raises(UsageError, match="generator"):
-        look_at(Stream)
+        inspect_class(Stream)
     with pytest.raises(UsageError, match="not a subclass of"):
-        look_at(int)
+        inspect_class(int)
 
 
 def test_twice_the_same_class_is_no_error_and_two_of_one_kind_are() -> None:
@@ -119,7 +119,7 @@ def test_a_method_that_nobody_could_call_is_refused(name: str, says: str) -> Non
 
     cls = type("Wrong", (quorate.Agent,), {name: method, "__module__": __name__})
     with pytest.raises(UsageError, match=says):
-        look_at(cls)
+        inspect_class(cls)
 
 
 def test_strangers_name_a_class_that_was_given_by_its_kind_or_its_path() -> None:

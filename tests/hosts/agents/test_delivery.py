@@ -10,7 +10,7 @@ import pytest
 from quorate import Retry
 from quorate.core.errors import AgentError, NotCommitted, UsageError
 from quorate.core.machine.kv import KvSpace
-from quorate.core.machine.write_batch import TOLD
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Clerk
@@ -99,7 +99,7 @@ async def test_handled_messages_leave_nothing(world: AgentCluster) -> None:
         await one.pass_on("exactly_once", two.name, *range(20 * at, 20 * at + 20))
     await taken(two, 100)
     machine = world.hosts[0].runtime.group.machine
-    while machine.kv_range(prefix=f"{two.name}*", ns=TOLD):  # noqa: ASYNC110 - as above
+    while machine.kv_range(prefix=f"{two.name}*", ns=AGENT_MESSAGES):  # noqa: ASYNC110 - as above
         await asyncio.sleep(0.1)  # tidy-ok: virtual time
 
 

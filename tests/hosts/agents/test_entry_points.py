@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, given, seed, settings
 from quorate import AgentError, UsageError
 from quorate.core import codec
 from quorate.core.value_checks import VALUE_DEPTH_MAX
-from tests.core.wire.any_value import VALUES, told
+from tests.core.wire.any_value import VALUES, comparable
 from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Keeper
 
@@ -34,8 +34,8 @@ def test_a_value_arrives_unchanged_or_is_refused(world: AgentCluster, at: str, l
             found += await agent.kept()
         finally:
             await here.agents.stop(name)
-        wanted = told(codec.decode_value(codec.encode_value(value)))
-        assert [told(one) for one in found] == 6 * [wanted]
+        wanted = comparable(codec.decode_value(codec.encode_value(value)))
+        assert [comparable(one) for one in found] == 6 * [wanted]
 
     @seed(12)
     @settings(

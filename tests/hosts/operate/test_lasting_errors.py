@@ -10,7 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.error_logging import (
     FAILING_ITEMS_MAX,
     FORGET_AFTER_S,
-    LASTING_S,
+    PERSISTENT_S,
     PersistentErrors,
 )
 from quorate.hosts.admin.metric_names import current
@@ -41,12 +41,17 @@ class Clerk(quorate.Agent):
 
 def test_an_error_is_reported_once_when_it_has_lasted():
     one = Recorder()
-    one.fail_at(0, LASTING_S - 1)
+    one.fail_at(0, PERSISTENT_S - 1)
     assert (one.lines, one.errors.current()) == ([], [])
-    one.fail_at(LASTING_S, 2 * LASTING_S)
+    one.fail_at(PERSISTENT_S, 2 * PERSISTENT_S)
     assert one.lines == ["the work keeps failing and will be retried: Overloaded: no room"]
     assert one.errors.current() == [
-        {"what": "the work", "error": "Overloaded: no room", "failures": 4, "for_s": 2 * LASTING_S}
+        {
+            "what": "the work",
+            "error": "Overloaded: no room",
+            "failures": 4,
+            "for_s": 2 * PERSISTENT_S,
+        }
     ]
     with one.errors.attempt("the work"):
         pass
@@ -76,7 +81,7 @@ def test_memory_is_bounded():
     for number in range(2 * FAILING_ITEMS_MAX):
         for _ in range(2):
             one.errors.failed(f"job {number}", FULL)
-            one.now += LASTING_S
+            one.now += PERSISTENT_S
         one.now = 0
     assert len(one.errors.current()) == FAILING_ITEMS_MAX
 
@@ -127,13 +132,13 @@ async def test_a_placement_that_keeps_failing_is_shown(monkeypatch):
             texts = [one.text for one in (await leader.health()).problems]
             assert any(text.startswith("The placement of agents has been") for text in texts)
         await pause(5)
-        assert leader.group.lasting.current() == []
+        assert leader.group.error_log.current() == []
 
 
 def test_a_retry_loop_reports_until_it_ends_and_others_do_not_hide_it():
     one = Recorder()
     with suppress(KeyError), one.errors.retries("the work") as failed:
-        for one.now in (0, LASTING_S):
+        for one.now in (0, PERSISTENT_S):
             failed(FULL)
             with one.errors.retries("the work"):
                 pass
@@ -208,9 +213,9 @@ async def test_a_loop_reports_its_lasting_error_until_it_succeeds(monkeypatch, a
             task = asyncio.create_task(
                 act(host, lambda name: patch.setattr(host.group, name, refuse))
             )
-            await pause(2 * LASTING_S)
-            assert what in [one["what"] for one in host.group.lasting.current()]
+            await pause(2 * PERSISTENT_S)
+            assert what in [one["what"] for one in host.group.error_log.current()]
         await pause(5)
-        assert host.group.lasting.current() == []
+        assert host.group.error_log.current() == []
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

@@ -27,7 +27,7 @@ from quorate.hosts.agents.runs.replay.stack_inspection import (
 from quorate.hosts.agents.runs.replay.tasks import (
     Blocked,
     BodyTask,
-    StrandTask,
+    StableHashTask,
     digest,
     start_in_given_order,
 )
@@ -279,7 +279,7 @@ class BodyScheduler:
         return len(self._strands)
 
     def strand_of(self, task: object) -> BodyTask | None:
-        if type(task) is StrandTask:
+        if type(task) is StableHashTask:
             return task.strand if task.strand.belongs_to(self) else None
         return self._by_task.get(task) if isinstance(task, asyncio.Task) else None
 
@@ -312,7 +312,7 @@ class BodyScheduler:
         try:
             if self._hooks.factory is None or self._hooks.factory is _EAGER:
                 options.pop("eager_start", None)
-                task: asyncio.Task[Any] = StrandTask(strand, loop=self._loop, **options)
+                task: asyncio.Task[Any] = StableHashTask(strand, loop=self._loop, **options)
             else:
                 task = self._hooks.factory(self._loop, strand, **options)
                 self._by_task[task] = strand

@@ -166,7 +166,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
         return self
 
 
-class StrandTask(asyncio.Task[Any]):
+class StableHashTask(asyncio.Task[Any]):
     """A task with a stable hash, so that sets of tasks have the same order in every execution."""
 
     def __init__(self, strand: BodyTask, **options: Any) -> None:

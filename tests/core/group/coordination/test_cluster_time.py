@@ -28,8 +28,8 @@ class OwnClocks(VirtualCluster):
 
     def make(self, host_id, **more):
         host = super().make(host_id, **more)
-        own = SimpleNamespace(monotonic=self.life.monotonic, wall=clock(self, host_id).wall)
-        host.seams = replace(host.seams, clock=own)
+        own = SimpleNamespace(monotonic=self.incarnation.monotonic, wall=clock(self, host_id).wall)
+        host.dependencies = replace(host.dependencies, clock=own)
         return host
 
 

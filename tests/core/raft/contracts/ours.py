@@ -13,7 +13,7 @@ from typing import Any
 
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskModel
-from quorate.chaos.virtual.time import EventQueue, Life
+from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.raft.config import RaftConfig
@@ -47,7 +47,7 @@ class OurHost(Hooks):
     """One host, on a disk that outlives it."""
 
     def __init__(
-        self, cluster: OurWorld, host_id: str, configuration: Configuration | None
+        self, cluster: QuorateCluster, host_id: str, configuration: Configuration | None
     ) -> None:
         self.cluster, self.id = cluster, host_id
         self.configuration = configuration
@@ -57,12 +57,14 @@ class OurHost(Hooks):
         self.fatal: BaseException | None = None
         self.malformed = 0
         self.applied_hook: Any = None
-        self.life: Life | None = None
+        self.incarnation: Incarnation | None = None
 
     def start(self) -> None:
-        life = self.life = Life(self.cluster.queue, clock_rate=1.0, clock_offset_s=1000.0)
+        incarnation = self.incarnation = Incarnation(
+            self.cluster.queue, clock_rate=1.0, clock_offset_s=1000.0
+        )
         self.fatal = None
-        folder = self.folder = VirtualFolder(self.disk, Path(self.id), life)
+        folder = self.folder = VirtualFolder(self.disk, Path(self.id), incarnation)
         self.journal, self.state = folder.journal, folder.state
         fresh = self.journal.last_index == 1 and not self.journal.configuration_at(1)[1].members
         if fresh and self.configuration is not None:
@@ -72,8 +74,8 @@ class OurHost(Hooks):
             journal=self.journal,
             state=self.state,
             net=self,
-            clock=life,
-            scheduler=life,
+            clock=incarnation,
+            scheduler=incarnation,
             rng=random.Random(f"{self.id} 1"),
             hooks=self,
             config=self.cluster.config,
@@ -89,15 +91,15 @@ class OurHost(Hooks):
         rng: random.Random | None = None,
     ) -> None:
         """kill -9, by default with the commit in flight lost; the state's disk may do otherwise."""
-        assert self.life is not None
+        assert self.incarnation is not None
         rng = rng or random.Random(1)
         self.folder.crash(rng, policy, state_policy or policy)
-        self.life.end()
-        self.life = None
+        self.incarnation.end()
+        self.incarnation = None
 
     @property
     def leads(self) -> bool:
-        return self.life is not None and self.fatal is None and self.engine.is_leader
+        return self.incarnation is not None and self.fatal is None and self.engine.is_leader
 
     # --- the driver's net and hooks -------------------------------------------------------------
 
@@ -124,7 +126,7 @@ class OurHost(Hooks):
         self.malformed += 1
 
 
-class OurWorld:
+class QuorateCluster:
     """Hosts named by letters. `config`: fields of `RaftConfig`."""
 
     def __init__(self, ids: str = "abc", *, strangers: str = "", **config: Any) -> None:
@@ -159,16 +161,16 @@ class OurWorld:
         link, host = (source, target), self.hosts[source]
         if source != target and link not in self.cut and link not in self.up:
             self.up.add(link)
-            if host.life is not None:
-                host.life.run(lambda: host.driver.on_peer(target, up=True))
+            if host.incarnation is not None:
+                host.incarnation.run(lambda: host.driver.on_peer(target, up=True))
 
     def _disconnect(self, source: str, target: str) -> None:
         link, host = (source, target), self.hosts[source]
         self.queues[link].clear()
         if link in self.up:
             self.up.discard(link)
-            if host.life is not None:
-                host.life.run(lambda: host.driver.on_peer(target, up=False))
+            if host.incarnation is not None:
+                host.incarnation.run(lambda: host.driver.on_peer(target, up=False))
 
     def isolate(self, host_id: str, others: str = "") -> None:
         for other in others or [name for name in self.hosts if name != host_id]:
@@ -191,8 +193,8 @@ class OurWorld:
 
     def inject(self, source: str, target: str, message: dict[str, Any]) -> None:
         host = self.hosts[target]
-        if host.life is not None:
-            host.life.run(lambda: host.driver.on_message(source, message))
+        if host.incarnation is not None:
+            host.incarnation.run(lambda: host.driver.on_message(source, message))
 
     # --- processes ------------------------------------------------------------------------------
 
@@ -206,7 +208,7 @@ class OurWorld:
         host = self.hosts[host_id]
         host.start()
         for other in self.hosts:
-            if self.hosts[other].life is not None:
+            if self.hosts[other].incarnation is not None:
                 self._connect(host_id, other)
                 self._connect(other, host_id)
         return host
@@ -221,9 +223,9 @@ class OurWorld:
         self, seconds: float, *, hold: tuple[tuple[str, str], ...] = (), skip: str = ""
     ) -> None:
         for host_id in skip:
-            life = self.hosts[host_id].life
-            if life is not None:
-                life.pause()
+            incarnation = self.hosts[host_id].incarnation
+            if incarnation is not None:
+                incarnation.pause()
         end = self.queue.now + seconds
         while self.queue.now < end:
             self.queue.run_until(self.queue.now + STEP_S)
@@ -231,9 +233,9 @@ class OurWorld:
                 if link not in hold and link not in self.cut:
                     self.deliver(*link)
         for host_id in skip:
-            life = self.hosts[host_id].life
-            if life is not None and life.paused:
-                life.resume()
+            incarnation = self.hosts[host_id].incarnation
+            if incarnation is not None and incarnation.paused:
+                incarnation.resume()
 
     # --- scenario actions -------------------------------------------------------------------------
 
@@ -249,9 +251,9 @@ class OurWorld:
     def let_stand(self, host_id: str) -> None:
         """Allow only `host_id` to stand for election, or no host if it is empty."""
         for other, host in self.hosts.items():
-            if host.life is not None and not host.engine.is_leader:
+            if host.incarnation is not None and not host.engine.is_leader:
                 max_wait = 0.0 if other == host_id else 1e6
-                host.engine.election_deadline = host.life.monotonic() + max_wait
+                host.engine.election_deadline = host.incarnation.monotonic() + max_wait
                 if other == host_id:
                     host.driver.wake()
 

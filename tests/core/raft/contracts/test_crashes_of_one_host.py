@@ -15,7 +15,7 @@ import pytest
 
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy
 from quorate.core.errors import CorruptStorage
-from tests.core.raft.contracts.ours import Call, OurWorld
+from tests.core.raft.contracts.ours import Call, QuorateCluster
 
 LIVES = 5_000 if os.environ.get("QUORATE_SOAK") else 175
 """A start reads everything written before, so many short scenarios cost less than a few long
@@ -29,7 +29,7 @@ class Tale:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.cluster = OurWorld("a", trailing_entries=3, compact_slack_entries=2)
+        self.cluster = QuorateCluster("a", trailing_entries=3, compact_slack_entries=2)
         self.host = self.cluster.hosts["a"]
         self.host.disk.model.latency_max_s = 0.004
         self.acked: dict[str, tuple[str, int]] = {}
@@ -114,11 +114,11 @@ class Tale:
 def test_nothing_acknowledged_is_missing_after_any_crash(seed: int) -> None:
     tale = Tale(seed)
     policies = (CrashPolicy.LOST, CrashPolicy.KEPT, CrashPolicy.EITHER, CrashPolicy.TORN)
-    for life in range(LIVES):
+    for incarnation in range(LIVES):
         tale.live()
         state_policy = tale.rng.choice((CrashPolicy.LOST, CrashPolicy.KEPT))
-        tale.die_and_return(policies[life % 4], state_policy)
-        if life % 10 == 9:
+        tale.die_and_return(policies[incarnation % 4], state_policy)
+        if incarnation % 10 == 9:
             tale.check()
     tale.check()
     assert tale.seen["images"] == LIVES and len(SEEDS) * LIVES > 1000

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import OurWorld
+from tests.core.raft.contracts.ours import QuorateCluster
 
 # --- S1: a message that speaks of a snapshot advances the commit index over an unverified tail ----
 
@@ -42,7 +42,7 @@ def test_s1_base_acknowledges_a_write_that_no_majority_has() -> None:
 
 
 def test_s1_ours_does_not() -> None:
-    cluster = OurWorld(trailing_entries=1, compact_slack_entries=1)
+    cluster = QuorateCluster(trailing_entries=1, compact_slack_entries=1)
     assert old_tail_under_a_snapshot(cluster) == (False, False)
     cluster.run(3.0)
     assert any(message["type"] == "snapshot" for _, _, message in cluster.sent)
@@ -79,7 +79,7 @@ def test_s2a_base_forgets_acknowledged_entries_on_a_late_heartbeat() -> None:
 
 
 def test_s2a_ours_keeps_them() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     assert late_heartbeat(cluster) == (True, True)
     cluster.let_stand("b")
     cluster.run(2.0, skip="a")
@@ -130,7 +130,7 @@ def test_s2b_base_loses_acknowledged_writes_on_fifo_links() -> None:
 
 def test_s2b_ours_loses_none_wherever_the_leader_dies() -> None:
     for number in range(8):
-        cluster = OurWorld(append_bytes_max=64, entry_bytes_max=64)
+        cluster = QuorateCluster(append_bytes_max=64, entry_bytes_max=64)
         assert backlog_sent_twice(cluster, number) == []
         assert cluster.values("b") == cluster.values("c")
 
@@ -170,7 +170,7 @@ def test_s3_base_commits_on_the_acknowledgement_of_another_term() -> None:
 
 
 def test_s3_ours_does_not_count_it() -> None:
-    acked, copies = old_acks_arrive(OurWorld("abcde"))
+    acked, copies = old_acks_arrive(QuorateCluster("abcde"))
     assert not acked and copies <= 2
 
 
@@ -199,7 +199,7 @@ def test_s4_base_splits_its_brain() -> None:
 
 
 def test_s4_ours_takes_one_change_at_a_time() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     assert lonely_leader_removes_the_others(cluster) == (False, True)
     cluster.heal("a")
     cluster.run(3.0)

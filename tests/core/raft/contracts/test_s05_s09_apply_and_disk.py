@@ -24,7 +24,7 @@ from quorate.core.machine.results import is_session_expired
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.state import Results
 from tests.core.raft.contracts.base import BaseHost, Clock, PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import OurHost, OurWorld
+from tests.core.raft.contracts.ours import OurHost, QuorateCluster
 
 # --- S5: raising while applying -------------------------------------------------------------------
 
@@ -58,7 +58,7 @@ def test_s5a_base_is_wedged_for_ever_by_one_poisonous_command() -> None:
 
 
 def test_s5a_ours_answers_poison_and_goes_on() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     leader = cluster.elect("a")
     for poison in (b"", b"\xff\xff", codec.dumps([1, 9, 0, [[2, 10, "", 5, 6, 7]]])):
         leader.driver.submit(poison, lambda reason: None)
@@ -89,7 +89,7 @@ def test_s5b_base_applies_twice_when_a_callback_raises() -> None:
 
 
 def test_s5b_ours_stops_the_host_and_applies_once() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     leader = cluster.elect("a")
 
     def raising(index: int) -> None:
@@ -149,7 +149,7 @@ def test_s6_base_deletes_acknowledged_entries_at_a_restart(tmp_path: Path) -> No
 
 
 def test_s6_ours_keeps_them_whatever_became_durable_first() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     cluster.elect("a")
     for number in range(10):
         cluster.write("a", f"w{number}")
@@ -204,7 +204,7 @@ def test_s7_base_commits_alone_after_its_meta_outlived_its_journal(tmp_path: Pat
 
 
 def test_s7_ours_never_commits_beyond_its_log() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     cluster.elect("a")
     cluster.run(0.3)
     for host_id in "abc":
@@ -255,7 +255,7 @@ def test_s8_base_comes_back_empty_after_a_clean_restart(tmp_path: Path) -> None:
 
 
 def test_s8_ours_has_everything_after_any_restart() -> None:
-    cluster = OurWorld("a", trailing_entries=1, compact_slack_entries=1)
+    cluster = QuorateCluster("a", trailing_entries=1, compact_slack_entries=1)
     cluster.elect("a")
     for number in range(50):
         cluster.write("a", f"w{number}")
@@ -317,17 +317,17 @@ class Answer:
 
 def _caller(host: OurHost) -> Callable[[str], Answer]:
     """Writes a key through the product's own submitter, with 4 s for each call."""
-    life = host.life
-    assert life is not None
+    incarnation = host.incarnation
+    assert incarnation is not None
     submitter = Submitter(
         driver=host.driver,
         encode=commands.encode_batch,
         open_command=lambda session: commands.open_session(host.state.applied_index),
         is_session_expired=is_session_expired,
         new_session_id=count(1).__next__,
-        clock=life,
-        scheduler=life,
-        deadlines=Deadlines(life, life),
+        clock=incarnation,
+        scheduler=incarnation,
+        deadlines=Deadlines(incarnation, incarnation),
         make_future=cast(Any, Answer),
     )
     submitter.on_leader_change(host.engine.leader)
@@ -344,7 +344,7 @@ def _caller(host: OurHost) -> Callable[[str], Answer]:
 
 
 def test_s9_ours_ends_every_call_and_applies_it_once() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     cluster.elect("a")
     host = cluster.hosts["b"]
     put = _caller(host)

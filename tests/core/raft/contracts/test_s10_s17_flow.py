@@ -13,7 +13,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import COMMAND_VERSION, UnsupportedCommand
 from quorate.core.raft.progress import Mode
 from tests.core.raft.contracts.base import BaseHost, PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import OurWorld
+from tests.core.raft.contracts.ours import QuorateCluster
 
 # --- S10: a snapshot that fails is acknowledged ---------------------------------------------------
 
@@ -69,7 +69,7 @@ def test_s10_base_acknowledges_a_snapshot_that_failed_to_load(tmp_path: Any) -> 
 
 
 def test_s10_ours_asks_again_and_counts_nothing_before_it_is_installed() -> None:
-    cluster = OurWorld(trailing_entries=1, compact_slack_entries=1, snapshot_chunk_bytes=1000)
+    cluster = QuorateCluster(trailing_entries=1, compact_slack_entries=1, snapshot_chunk_bytes=1000)
     _diverge(cluster)
     a, b = cluster.hosts["a"], cluster.hosts["b"]
     a.disk.flips_a_bit = True
@@ -105,7 +105,7 @@ def test_s11_base_has_two_leaders_for_half_a_minute_and_the_old_one_reads_old_va
 
 
 def test_s11_ours_reads_nothing_that_a_majority_did_not_confirm() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     leader = cluster.elect("a")
     cluster.write("a", "v1")
     cluster.run(0.5)
@@ -128,7 +128,7 @@ def _terms_while_a_link_is_cut(cluster: Any, term_of: Any) -> int:
         if isinstance(host, BaseHost):
             host._SyncObj__raftElectionDeadline = cluster.clock.now + 1
         else:
-            host.engine.election_deadline = host.life.monotonic() + 1
+            host.engine.election_deadline = host.incarnation.monotonic() + 1
     cluster.isolate("c", "a")
     before = term_of("b")
     cluster.run(30.0)
@@ -142,7 +142,7 @@ def test_s11_base_deposes_a_healthy_leader_when_one_link_is_cut() -> None:
 
 
 def test_s11_ours_keeps_its_leader() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     assert _terms_while_a_link_is_cut(cluster, lambda i: cluster.hosts[i].engine.term) == 0
 
 
@@ -174,7 +174,7 @@ def test_s15_base_applies_entries_twice_on_the_host_that_is_too_old() -> None:
 
 
 def test_s15_ours_stops_the_host_that_is_too_old() -> None:
-    cluster = OurWorld()
+    cluster = QuorateCluster()
     leader = cluster.elect("a")
     cluster.write("a", "before")
     cluster.run(0.3)
@@ -222,7 +222,7 @@ def test_s16_base_floods_a_follower_while_a_snapshot_is_made() -> None:
 
 
 def test_s16_ours_sends_heartbeats_and_nothing_else_meanwhile() -> None:
-    cluster = OurWorld(trailing_entries=1, compact_slack_entries=1)
+    cluster = QuorateCluster(trailing_entries=1, compact_slack_entries=1)
     leader = cluster.elect("a")
     cluster.isolate("c")
     for number in range(20):
@@ -283,6 +283,6 @@ def test_s17_base_never_repairs_the_follower() -> None:
 
 @pytest.mark.parametrize("append_bytes", [4_000, 64 * 1024])
 def test_s17_ours_repairs_it_at_once(append_bytes: int) -> None:
-    cluster = OurWorld(append_bytes_max=append_bytes)
+    cluster = QuorateCluster(append_bytes_max=append_bytes)
     seconds, megabytes = _long_backlog(cluster)
     assert seconds < 3 and megabytes < 2

@@ -28,7 +28,7 @@ from quorate.core.wire.limits import WireLimits
 from quorate.core.wire.ports import free_ports
 from quorate.core.wire.send_queues import Lanes
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import OurWorld
+from tests.core.raft.contracts.ours import QuorateCluster
 from tests.core.wire.hosts import cluster, connected, make, until
 
 # --- S12: who may speak, and how much -------------------------------------------------------------
@@ -191,7 +191,7 @@ def test_s12_ours_refuses_strangers_unchanged_and_serves_its_peer() -> None:
 
 
 def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
-    cluster = OurWorld("abcde")
+    cluster = QuorateCluster("abcde")
     cluster.elect("a")
     cluster.isolate("c")
     host = cluster.hosts["c"]

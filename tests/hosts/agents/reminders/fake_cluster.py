@@ -132,7 +132,7 @@ class MiniEngine:
             host_id=host.name,
             settings=AgentSettings(),
             on_problem=self.problems.append,
-            lasting=host.group.lasting,
+            error_log=host.group.error_log,
         )
         self.tenancy = FakeTenancy()
         self.bindings = Bindings(host.group)

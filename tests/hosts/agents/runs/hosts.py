@@ -26,7 +26,7 @@ async def pause(seconds):
 
 def set_clocks(cluster, by_s):
     """The hosts of a scenario share one wall clock."""
-    cluster.life._hardware.jump(by_s)
+    cluster.incarnation._hardware.jump(by_s)
 
 
 def standing(pieces):

@@ -10,7 +10,7 @@ from quorate.consistency.replica.definitions import StoreDef
 from quorate.core import codec
 from quorate.hosts.agents.state import remote
 from quorate.hosts.agents.state.keys import STORE
-from tests.consistency.replica.replica_tools import Town
+from tests.consistency.replica.replica_tools import ReplicaCluster
 
 SCOPE = "agent/1"
 ELEMENTS = [f"element {number} " + "x" * 100 for number in range(100)]
@@ -21,12 +21,12 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(remote, "PAGE_BYTES_MAX", 2_000)
 
 
-def add(town: Town, elements: list[str]) -> None:
+def add(town: ReplicaCluster, elements: list[str]) -> None:
     for element in elements:
         town["a"].replica.operate(STORE, f"{SCOPE}/tags", "or_set", "add", [element])
 
 
-def transfer_pages(town: Town) -> list[int]:
+def transfer_pages(town: ReplicaCluster) -> list[int]:
     """Ask host a for what host b lacks, and join it there: the bytes of each page."""
     a, b = town["a"].replica, town["b"].replica
     after: str | None = ""
@@ -42,7 +42,7 @@ def transfer_pages(town: Town) -> list[int]:
 
 
 def test_a_large_set_is_sent_in_pages_of_only_new_elements() -> None:
-    town = Town("a", "b", definitions=(StoreDef(STORE),))
+    town = ReplicaCluster("a", "b", definitions=(StoreDef(STORE),))
     town.pass_time(0.1)
     town.part("a", "b")
     add(town, ELEMENTS)
