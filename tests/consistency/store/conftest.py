@@ -45,7 +45,7 @@ class StoreCluster:
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[StoreCluster]:
+def harness() -> Iterator[StoreCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(cluster.start(), SCENARIO_S))

@@ -22,7 +22,7 @@ from quorate import (
 )
 from tests.consistency.store.conftest import StoreCluster, everywhere, until
 
-pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="world")]
+pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="harness")]
 
 
 @dataclass
@@ -30,10 +30,10 @@ class Line:
     qty: int
 
 
-def test_an_eventual_update_is_durable_here_and_comes_everywhere(world: StoreCluster) -> None:
+def test_an_eventual_update_is_durable_here_and_comes_everywhere(harness: StoreCluster) -> None:
     async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
+        a, b, c = harness.hosts
+        name = harness.name()
         store = a.store(name)
         receipt = await store.put("ann", {"qty": 2}, timeout=5)
         assert (receipt.asked, receipt.achieved, receipt.durable) == ("eventual", "eventual", True)
@@ -62,15 +62,15 @@ def test_an_eventual_update_is_durable_here_and_comes_everywhere(world: StoreClu
         assert (await store.get_entry("nobody")).version is None
         assert str(receipt).startswith("<Receipt eventual (asked eventual), version=(")
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
 def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(
-    world: StoreCluster,
+    harness: StoreCluster,
 ) -> None:
     async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
+        a, b, c = harness.hosts
+        name = harness.name()
         store = a.store(name, consistency="strong")
         receipt = await store.put("ann", 1)
         assert receipt.achieved == "strong"
@@ -101,15 +101,15 @@ def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(
         with pytest.raises(Refused):
             await store.cas("ann", 1, version=0)
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-def test_mixed_levels_on_one_key(world: StoreCluster) -> None:
+def test_mixed_levels_on_one_key(harness: StoreCluster) -> None:
     """A local read shows the newer, a strong read the strong, promote brings them together."""
 
     async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
+        a, b, c = harness.hosts
+        name = harness.name()
         store, other = a.store(name), b.store(name)
         await store.put("ann", "strong", consistency="strong")
         await store.put("ann", "local")
@@ -133,13 +133,13 @@ def test_mixed_levels_on_one_key(world: StoreCluster) -> None:
         assert await store.get("ann", level="linearizable", default="gone") == "gone"
         assert await store.keys() == ["ann"]
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-def test_bounded_reads_hold_what_was_acknowledged_before(world: StoreCluster) -> None:
+def test_bounded_reads_hold_what_was_acknowledged_before(harness: StoreCluster) -> None:
     async def scenario() -> None:
-        a, b, _ = world.hosts
-        name = world.name()
+        a, b, _ = harness.hosts
+        name = harness.name()
         store, other = a.store(name), b.store(name)
         for n in range(20):
             await store.put("n", n)
@@ -148,12 +148,12 @@ def test_bounded_reads_hold_what_was_acknowledged_before(world: StoreCluster) ->
         assert await other.get("n", level=bounded(ms=1), timeout=5) == "strong"
         assert await other.get("n", level=bounded(ms=60_000, versions=1_000_000)) == "strong"
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_volatile_updates_are_reported_as_volatile(world: StoreCluster) -> None:
-    a, _, _ = world.hosts
-    store = a.store(world.name(), durable=False)
+async def test_volatile_updates_are_reported_as_volatile(harness: StoreCluster) -> None:
+    a, _, _ = harness.hosts
+    store = a.store(harness.name(), durable=False)
     receipt = await store.put("k", 1)
     assert not receipt.durable
     assert await store.get("k") == 1
@@ -161,11 +161,11 @@ async def test_volatile_updates_are_reported_as_volatile(world: StoreCluster) ->
     assert not (await a.store(store.name).put("k", 3, durable=False)).durable
 
 
-def test_concurrent_values_by_resolver(world: StoreCluster) -> None:
+def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
     async def scenario() -> None:
-        a, b, c = world.hosts
+        a, b, c = harness.hosts
         for resolver, merge in (("lww", None), ("siblings", None), ("merge", semantic_merge)):
-            name = world.name()
+            name = harness.name()
             stores = [h.store(name, resolver=resolver, merge=merge) for h in (a, b, c)]
             await stores[0].put("warm", 1, wait_for=3)
             for store in stores:
@@ -200,19 +200,19 @@ def test_concurrent_values_by_resolver(world: StoreCluster) -> None:
         entry = await stores[2].get_entry("k")
         assert len(entry.siblings) == 3
         assert entry.value == entry.siblings[0]
-        few = world.hosts[0].store(stores[0].name, siblings_max=2)
+        few = harness.hosts[0].store(stores[0].name, siblings_max=2)
         with pytest.raises(TooManySiblings, match="3 concurrent values, more than siblings_max=2"):
             await few.get("k")
         assert len(await few.siblings("k")) == 3, "nothing is lost"
         await stores[1].put("k", "one", wait_for=3)
         assert await stores[0].get("k") == "one"
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_the_conflict_feed_is_followed_and_resumed(world: StoreCluster) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+async def test_the_conflict_feed_is_followed_and_resumed(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
     one, other = a.store(name), b.store(name)
     await one.put("warm", 1, wait_for=3)
     await other.get("warm")
@@ -231,13 +231,13 @@ async def test_the_conflict_feed_is_followed_and_resumed(world: StoreCluster) ->
     assert later == rows[1:]
 
 
-async def test_a_merge_function_that_fails_loses_nothing(world: StoreCluster) -> None:
-    a, b, _ = world.hosts
+async def test_a_merge_function_that_fails_loses_nothing(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
 
     def by_qty(values: list[Any]) -> Any:
         return max(values, key=lambda value: (value["qty"], str(value)))
 
-    name = world.name()
+    name = harness.name()
     stores = [h.store(name, resolver="merge", merge=by_qty) for h in (a, b)]
     await stores[0].put("warm", {"qty": 1}, wait_for=3)
     await stores[1].get("warm")
@@ -251,16 +251,16 @@ async def test_a_merge_function_that_fails_loses_nothing(world: StoreCluster) ->
     with pytest.raises(Siblings, match=r"could not be merged: the merge function raised KeyError"):
         await stores[0].get(k)
     assert [row.reason async for row in stores[0].conflicts(follow=False)] == ["siblings"]
-    without = world.hosts[2].store(name)
+    without = harness.hosts[2].store(name)
     seen = stores[0].versions_seen(k)
-    await until(world.hosts[2], lambda: seen.items() <= without.versions_seen(k).items())
+    await until(harness.hosts[2], lambda: seen.items() <= without.versions_seen(k).items())
     with pytest.raises(Siblings):
         await without.get(k)
 
 
-async def test_a_store_definition_is_decided_once(world: StoreCluster) -> None:
-    a, b, c = world.hosts
-    name = world.name()
+async def test_a_store_definition_is_decided_once(harness: StoreCluster) -> None:
+    a, b, c = harness.hosts
+    name = harness.name()
     await a.store(name, replicas=2, resolver="siblings").put("k", 1, wait_for=2)
     await until(b, lambda: b.stores.request_handler.plane.catalog.peek(name))
     with pytest.raises(ConfigError, match="replicas=2, but this call passes replicas=3"):
@@ -268,7 +268,7 @@ async def test_a_store_definition_is_decided_once(world: StoreCluster) -> None:
     with pytest.raises(ConfigError, match="resolver='siblings'"):
         b.store(name, resolver="lww")
     assert await b.store(name).get("k") == 1, "left out, it is what was decided"
-    other = world.name()
+    other = harness.name()
     answers = await asyncio.gather(
         a.store(other, replicas=2).put("k", 1),
         c.store(other, replicas=1).put("k", 1),
@@ -277,9 +277,9 @@ async def test_a_store_definition_is_decided_once(world: StoreCluster) -> None:
     assert sum(isinstance(answer, ConfigError) for answer in answers) == 1
 
 
-async def test_keys_are_listed_in_order(world: StoreCluster) -> None:
-    a, _, _ = world.hosts
-    store = a.store(world.name())
+async def test_keys_are_listed_in_order(harness: StoreCluster) -> None:
+    a, _, _ = harness.hosts
+    store = a.store(harness.name())
     await asyncio.gather(*(store.put(f"k/{n}", n) for n in range(5)))
     await store.put("other", 1)
     await store.put("k/strong", 1, consistency="strong")
@@ -291,9 +291,9 @@ async def test_keys_are_listed_in_order(world: StoreCluster) -> None:
         await store.keys(limit=0)
 
 
-async def test_changes_are_heard(world: StoreCluster) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+async def test_changes_are_heard(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
     heard: list[tuple[str, str]] = []
     stop = b.store(name).on_change(lambda store, key: heard.append((store, key)))
     await a.store(name).put("k", 1, wait_for=3)
@@ -304,11 +304,11 @@ async def test_changes_are_heard(world: StoreCluster) -> None:
     assert len(heard) == 1
 
 
-def test_a_type_is_never_changed(world: StoreCluster) -> None:
+def test_a_type_is_never_changed(harness: StoreCluster) -> None:
 
     async def scenario() -> None:
-        a, b, _ = world.hosts
-        name = world.name()
+        a, b, _ = harness.hosts
+        name = harness.name()
         store = a.store(name)
         await store.put("plain", 1, wait_for=3)
         await store.put("strong", 1, consistency="strong")
@@ -333,7 +333,7 @@ def test_a_type_is_never_changed(world: StoreCluster) -> None:
         assert await store.get("plain") == 1
         assert await store.pn_counter("count").value() == 1
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
 def test_names_are_imported() -> None:

@@ -20,12 +20,12 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.consistency.store.conftest import StoreCluster, cut, heal, until
 from tests.scenarios import FAST, run_real, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def test_options_that_mean_nothing(world: StoreCluster) -> None:
-    a, _, _ = world.hosts
-    store = a.store(world.name())
+async def test_options_that_mean_nothing(harness: StoreCluster) -> None:
+    a, _, _ = harness.hosts
+    store = a.store(harness.name())
     await store.put("k", "kept")
     loose: Any = store
     bad: list[tuple[Any, str]] = [
@@ -75,8 +75,8 @@ def test_bounds_that_mean_nothing() -> None:
     assert str(bounded(ms=200, versions=10)) == "bounded(ms=200, versions=10)"
 
 
-async def test_stores_that_mean_nothing(world: StoreCluster) -> None:
-    a, _, _ = world.hosts
+async def test_stores_that_mean_nothing(harness: StoreCluster) -> None:
+    a, _, _ = harness.hosts
     loose: Any = a.store
     for args, options, text in (
         (("",), {}, "printable string"),
@@ -102,9 +102,9 @@ async def test_stores_that_mean_nothing(world: StoreCluster) -> None:
     assert a.stores.request_handler.plane.catalog.peek("s") is None
 
 
-async def test_keys_and_values_over_their_limits(world: StoreCluster) -> None:
-    a, _, _ = world.hosts
-    store = a.store(world.name())
+async def test_keys_and_values_over_their_limits(harness: StoreCluster) -> None:
+    a, _, _ = harness.hosts
+    store = a.store(harness.name())
     loose: Any = store
     await store.put("k" * 448, 1)
     await store.put("é" * 224, 1, consistency="strong")
@@ -157,9 +157,9 @@ async def test_keys_and_values_over_their_limits(world: StoreCluster) -> None:
             await loose.update("v", later, consistency=level)
 
 
-async def test_more_hosts_than_there_are(world: StoreCluster) -> None:
-    a, _, _ = world.hosts
-    store = a.store(world.name(), replicas=5)
+async def test_more_hosts_than_there_are(harness: StoreCluster) -> None:
+    a, _, _ = harness.hosts
+    store = a.store(harness.name(), replicas=5)
     await store.put("warm", 1)
     with pytest.raises(NotCommitted, match="its owners are only"):
         await store.put("k", 1, wait_for=4)

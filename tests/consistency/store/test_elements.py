@@ -16,9 +16,9 @@ from quorate.core import codec
 from tests.consistency.store.conftest import StoreCluster
 
 
-@pytest.mark.runner(fixture="world")
-async def test_an_added_element_is_found_by_any_equal_value(world: StoreCluster) -> None:
-    store = world.hosts[0].store(world.name())
+@pytest.mark.runner(fixture="harness")
+async def test_an_added_element_is_found_by_any_equal_value(harness: StoreCluster) -> None:
+    store = harness.hosts[0].store(harness.name())
     for kind in ("g_set", "two_phase_set", "or_set"):
         some: Any = getattr(store, kind)(kind)
         assert not await some.contains("tea")

@@ -137,8 +137,8 @@ DOORS: dict[str, EntryPoint] = {
 
 
 @pytest.mark.parametrize("door", DOORS)
-def test_a_value_round_trips_or_is_refused(world: StoreCluster, door: str) -> None:
-    a, b, _ = world.hosts
+def test_a_value_round_trips_or_is_refused(harness: StoreCluster, door: str) -> None:
+    a, b, _ = harness.hosts
 
     @seed(12)
     @settings(
@@ -153,10 +153,10 @@ def test_a_value_round_trips_or_is_refused(world: StoreCluster, door: str) -> No
             stored = codec.decode_value(codec.encode_value(value))
         except UsageError:
             with pytest.raises(UsageError):
-                world.run(DOORS[door](a, b, world.name(), value))
+                harness.run(DOORS[door](a, b, harness.name(), value))
             return
         try:
-            found = world.run(DOORS[door](a, b, world.name(), value))
+            found = harness.run(DOORS[door](a, b, harness.name(), value))
         except UsageError as refused:
             assert "levels" in str(refused) or isinstance(refused, LimitExceeded)
         else:
@@ -188,12 +188,12 @@ NAMED: dict[str, Callable[[Host, Any], Any]] = {
 
 @pytest.mark.parametrize("door", NAMED)
 @pytest.mark.parametrize("name", ["\ud800", 5], ids=["surrogate", "int"])
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_an_invalid_name_is_refused_by_reads_and_writes(
-    world: StoreCluster, door: str, name: Any
+    harness: StoreCluster, door: str, name: Any
 ) -> None:
     with pytest.raises(UsageError):
-        await NAMED[door](world.hosts[0], name)
+        await NAMED[door](harness.hosts[0], name)
 
 
 @given(st.lists(VALUES, max_size=2))

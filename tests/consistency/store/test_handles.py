@@ -12,12 +12,12 @@ from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.handles import Handle
 from tests.consistency.store.conftest import StoreCluster, until
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def shown(world: StoreCluster, name: str, handle: Handle, value: Any) -> None:
+async def shown(harness: StoreCluster, name: str, handle: Handle, value: Any) -> None:
     """Every host comes to show this value."""
-    for host in world.hosts:
+    for host in harness.hosts:
         parts = host.stores.request_handler.store(name)
         twin = type(handle)(parts, handle.key)
         seen = await twin.value()
@@ -28,49 +28,49 @@ async def shown(world: StoreCluster, name: str, handle: Handle, value: Any) -> N
             seen = await twin.value()
 
 
-def test_counters_and_flags(world: StoreCluster) -> None:
+def test_counters_and_flags(harness: StoreCluster) -> None:
     async def scenario() -> None:
-        name = world.name()
-        stores = [host.store(name) for host in world.hosts]
+        name = harness.name()
+        stores = [host.store(name) for host in harness.hosts]
         assert await stores[0].pn_counter("likes").value() == 0
         assert await stores[0].flag("on").value() is False
         await asyncio.gather(*(s.pn_counter("likes").increment(3) for s in stores))
         await stores[1].pn_counter("likes").decrement()
         await asyncio.gather(*(s.g_counter("views").increment() for s in stores))
         await stores[2].flag("on").enable()
-        await shown(world, name, stores[0].pn_counter("likes"), 8)
-        await shown(world, name, stores[0].g_counter("views"), 3)
-        await shown(world, name, stores[0].flag("on"), True)
+        await shown(harness, name, stores[0].pn_counter("likes"), 8)
+        await shown(harness, name, stores[0].g_counter("views"), 3)
+        await shown(harness, name, stores[0].flag("on"), True)
         await stores[0].flag("on").disable()
         await stores[0].delete("likes")
-        await shown(world, name, stores[0].flag("on"), False)
-        await shown(world, name, stores[0].pn_counter("likes"), 0)
+        await shown(harness, name, stores[0].flag("on"), False)
+        await shown(harness, name, stores[0].pn_counter("likes"), 0)
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_sets_and_registers(world: StoreCluster) -> None:
-    name = world.name()
-    a, b, c = (host.store(name) for host in world.hosts)
+async def test_sets_and_registers(harness: StoreCluster) -> None:
+    name = harness.name()
+    a, b, c = (host.store(name) for host in harness.hosts)
     receipt = await a.or_set("tags").add("red")
     assert (receipt.asked, receipt.achieved) == ("crdt", "crdt")
     await b.or_set("tags").add("blue", consistency="eventual")
-    await shown(world, name, a.or_set("tags"), ["red", "blue"])
+    await shown(harness, name, a.or_set("tags"), ["red", "blue"])
     assert await c.or_set("tags").contains("red")
     await c.or_set("tags").remove("red")
-    await shown(world, name, a.or_set("tags"), ["blue"])
+    await shown(harness, name, a.or_set("tags"), ["blue"])
     await a.or_set("tags").clear()
-    await shown(world, name, a.or_set("tags"), [])
+    await shown(harness, name, a.or_set("tags"), [])
     for store in (a, b):
         await store.g_set("seen").add(1)
         await store.two_phase_set("once").add("x")
     await a.two_phase_set("once").remove("x")
-    await shown(world, name, a.g_set("seen"), [1])
-    await shown(world, name, a.two_phase_set("once"), [])
+    await shown(harness, name, a.g_set("seen"), [1])
+    await shown(harness, name, a.two_phase_set("once"), [])
     await a.lww_register("title").set({"text": "first"})
-    await shown(world, name, a.lww_register("title"), {"text": "first"})
+    await shown(harness, name, a.lww_register("title"), {"text": "first"})
     await asyncio.gather(a.mv_register("who").set("a"), b.mv_register("who").set("b"))
-    third = world.hosts[2]
+    third = harness.hosts[2]
 
     def has_both() -> bool:
         state = third.stores.replica.read(name, "who")
@@ -79,12 +79,12 @@ async def test_sets_and_registers(world: StoreCluster) -> None:
     await until(third, has_both)
     assert sorted(await c.mv_register("who").value()) == ["a", "b"]
     await c.mv_register("who").set("c")
-    await shown(world, name, a.mv_register("who"), ["c"])
+    await shown(harness, name, a.mv_register("who"), ["c"])
 
 
-async def test_a_map_of_crdts(world: StoreCluster) -> None:
-    name = world.name()
-    a, b, _ = (host.store(name) for host in world.hosts)
+async def test_a_map_of_crdts(harness: StoreCluster) -> None:
+    name = harness.name()
+    a, b, _ = (host.store(name) for host in harness.hosts)
     cart = a.or_map("cart")
     assert await cart.value() == {}
     await asyncio.gather(
@@ -97,7 +97,7 @@ async def test_a_map_of_crdts(world: StoreCluster) -> None:
     await cart.map("address")["city"].set("Bern")
     await cart.map("address").sequence("lines").append("Street 1")
     await shown(
-        world,
+        harness,
         name,
         cart,
         {
@@ -124,31 +124,31 @@ async def test_a_map_of_crdts(world: StoreCluster) -> None:
     assert repr(cart.counter("qty")) == f"<PnCounter {name}/cart['qty']>"
 
 
-async def test_a_sequence_edited_on_three_hosts(world: StoreCluster) -> None:
-    name = world.name()
-    a, b, c = (host.store(name) for host in world.hosts)
+async def test_a_sequence_edited_on_three_hosts(harness: StoreCluster) -> None:
+    name = harness.name()
+    a, b, c = (host.store(name) for host in harness.hosts)
     await a.sequence("text").insert(0, *"abc")
-    await shown(world, name, a.sequence("text"), list("abc"))
+    await shown(harness, name, a.sequence("text"), list("abc"))
     await asyncio.gather(a.sequence("text").insert(1, *"XY"), b.sequence("text").insert(1, *"12"))
     value = ""
     while len(value) < 7:
-        await world.hosts[2].stores.request_handler.plane.notification.wait(
-            world.loop.time() + 0.05
+        await harness.hosts[2].stores.request_handler.plane.notification.wait(
+            harness.loop.time() + 0.05
         )
         value = "".join(await c.sequence("text").value())
     assert value in ("aXY12bc", "a12XYbc"), "what was inserted together stays together"
-    await shown(world, name, a.sequence("text"), list(value))
+    await shown(harness, name, a.sequence("text"), list(value))
     await c.sequence("text").delete(1, 4)
     await c.sequence("text").append("d")
     await c.sequence("text").set(0, "A")
-    await shown(world, name, a.sequence("text"), list("Abcd"))
+    await shown(harness, name, a.sequence("text"), list("Abcd"))
     with pytest.raises(UsageError):
         await a.sequence("text").delete(9)
 
 
-async def test_levels_and_options_of_crdts(world: StoreCluster) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+async def test_levels_and_options_of_crdts(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
     store = a.store(name, consistency="strong")
     likes = store.pn_counter("likes")
     assert (await likes.increment()).achieved == "crdt", "the store's default is for values"

@@ -18,7 +18,7 @@ from quorate.consistency.store.waits import DurableQueue
 from tests.consistency.store.conftest import StoreCluster, until
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 @contextmanager
@@ -31,11 +31,11 @@ def injected(owner: Any, name: str, fault: Callable[..., Any]) -> Iterator[None]
         setattr(owner, name, kept)
 
 
-async def test_an_acknowledgement_before_the_disk(world: StoreCluster) -> None:
+async def test_an_acknowledgement_before_the_disk(harness: StoreCluster) -> None:
     """A put that returns before its sync: the update is above what is durable."""
 
-    a, _, _ = world.hosts
-    store = a.store(world.name())
+    a, _, _ = harness.hosts
+    store = a.store(harness.name())
 
     async def always_durable() -> bool:
         receipt = await store.put("k", 1)
@@ -52,11 +52,11 @@ async def test_an_acknowledgement_before_the_disk(world: StoreCluster) -> None:
         assert not all([await always_durable() for _ in range(20)])
 
 
-async def test_a_floor_that_is_forgotten_hides_the_later_write(world: StoreCluster) -> None:
+async def test_a_floor_that_is_forgotten_hides_the_later_write(harness: StoreCluster) -> None:
     """Local updates must be stamped above the strong record they follow, whatever the clocks."""
 
-    a, b, _ = world.hosts
-    name = world.name()
+    a, b, _ = harness.hosts
+    name = harness.name()
     one, other = a.store(name), b.store(name)
     await one.put("warm", 1, wait_for=3)
     strong = a.stores.request_handler.plane.strong
@@ -130,11 +130,11 @@ async def test_a_read_at_a_host_that_owns_nothing_of_the_key() -> None:
             assert await store.get(key) is None
 
 
-async def test_a_bound_that_goes_by_links_is_found(world: StoreCluster) -> None:
+async def test_a_bound_that_goes_by_links_is_found(harness: StoreCluster) -> None:
     """Injected bug: a connected host counts as fresh, so the severed replica serves stale data."""
 
-    a, b, c = world.hosts
-    name = world.name()
+    a, b, c = harness.hosts
+    name = harness.name()
     store, other = a.store(name), b.store(name)
     await store.put("k", "old", wait_for=3)
     await other.get("k")

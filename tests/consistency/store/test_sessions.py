@@ -16,11 +16,11 @@ from tests.consistency.store.conftest import StoreCluster, cut, everywhere, heal
 from tests.scenarios import FAST, run_scenario
 
 
-def test_a_session_reads_its_writes_on_every_host(world: StoreCluster) -> None:
+def test_a_session_reads_its_writes_on_every_host(harness: StoreCluster) -> None:
     async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
-        stores = {host.id: host.store(name) for host in world.hosts}
+        a, b, c = harness.hosts
+        name = harness.name()
+        stores = {host.id: host.store(name) for host in harness.hosts}
         async with a.session() as s:
             for n in range(30):
                 writer, reader = (a, b, c)[n % 3], (a, b, c)[(n + 1) % 3]
@@ -36,21 +36,21 @@ def test_a_session_reads_its_writes_on_every_host(world: StoreCluster) -> None:
         assert other.past == s.past
         assert await stores["c"].get("k1", session=other) == 29
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-@pytest.mark.runner(fixture="world")
-async def test_a_session_write_depends_on_the_earlier_strong_writes(world: StoreCluster) -> None:
+@pytest.mark.runner(fixture="harness")
+async def test_a_session_write_depends_on_the_earlier_strong_writes(harness: StoreCluster) -> None:
     """A reader of a write must see everything that its writer saw, including strong values."""
 
-    a, b, c = world.hosts
-    name = world.name()
+    a, b, c = harness.hosts
+    name = harness.name()
     async with a.session() as writer, b.session() as reader, c.session() as counting:
         strong = await a.store(name).put("first", 1, consistency="strong", session=writer)
         await a.store(name).put("then", 2, session=writer)
         await a.store(name).pn_counter("sum").increment(3, session=writer)
-        await everywhere(world.hosts, name, "then", 2)
-        await everywhere(world.hosts, name, "sum", 3)
+        await everywhere(harness.hosts, name, "then", 2)
+        await everywhere(harness.hosts, name, "sum", 3)
         assert await b.store(name).get("then", session=reader) == 2
         assert reader.past.strong >= (strong.index or 0) > 0
         assert 0 not in reader.past.vector
@@ -58,10 +58,10 @@ async def test_a_session_write_depends_on_the_earlier_strong_writes(world: Store
         assert counting.past.strong >= (strong.index or 0)
 
 
-@pytest.mark.runner(fixture="world")
-async def test_a_receipts_token_is_a_session_that_saw_it(world: StoreCluster) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+@pytest.mark.runner(fixture="harness")
+async def test_a_receipts_token_is_a_session_that_saw_it(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
     for n, level in enumerate(("eventual", "strong", "session")):
         receipt = await a.store(name).put("k", n, consistency=level)  # type: ignore[arg-type]
         assert await b.store(name).get("k", session=b.session(receipt.token)) == n
@@ -69,10 +69,10 @@ async def test_a_receipts_token_is_a_session_that_saw_it(world: StoreCluster) ->
     assert await b.store(name).pn_counter("likes").value(session=b.session(receipt.token)) == 1
 
 
-def test_tokens_of_others_and_made_up_ones_are_refused(world: StoreCluster) -> None:
+def test_tokens_of_others_and_made_up_ones_are_refused(harness: StoreCluster) -> None:
     async def scenario() -> None:
-        a, b, _ = world.hosts
-        name = world.name()
+        a, b, _ = harness.hosts
+        name = harness.name()
         token = (await a.store(name).put("k", 1)).token
         with pytest.raises(ForgedToken, match="truncated"):
             b.session(token[:12])
@@ -87,7 +87,7 @@ def test_tokens_of_others_and_made_up_ones_are_refused(world: StoreCluster) -> N
         with pytest.raises(UsageError, match="must be durable"):
             await b.store(name).put("k", 1, session=b.session(), durable=False)
 
-    world.run(scenario())
+    harness.run(scenario())
 
     async def elsewhere() -> None:
         async with VirtualCluster.local(1, cluster="other", **FAST) as cluster:
@@ -252,12 +252,12 @@ def test_a_session_outlives_its_host() -> None:
     run_scenario(scenario())
 
 
-def test_readers_see_the_causal_dependencies_of_a_write(world: StoreCluster) -> None:
+def test_readers_see_the_causal_dependencies_of_a_write(harness: StoreCluster) -> None:
     """Writes follow reads: whoever reads the answer must also see the question."""
 
     async def scenario() -> None:
-        a, b, c = world.hosts
-        name = world.name()
+        a, b, c = harness.hosts
+        name = harness.name()
         await a.store(name).put("question", "?", wait_for=3)
         await everywhere((a, b, c), name, "question", "?")
         async with b.session() as s:
@@ -268,7 +268,7 @@ def test_readers_see_the_causal_dependencies_of_a_write(world: StoreCluster) -> 
             seen = dict(reader.vector)
         assert set(seen) >= {a.stores.replica.actor, b.stores.replica.actor}
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
 def test_a_session_without_its_past_would_be_found() -> None:

@@ -12,11 +12,11 @@ def collected(host: Host, store: str, key: str) -> bool:
     return host.stores.replica.read(store, key) is None
 
 
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_a_deleted_value_does_not_come_back_when_the_tombstone_is_old(
-    world: StoreCluster,
+    harness: StoreCluster,
 ) -> None:
-    hosts, name = world.hosts, world.name()
+    hosts, name = harness.hosts, harness.name()
     stores = [host.store(name) for host in hosts]
     await stores[0].put("hides", 1, consistency="strong")
     await stores[0].put("never strong", 1)

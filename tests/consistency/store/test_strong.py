@@ -12,15 +12,15 @@ from quorate.consistency.strong_plane import ABSENT, StrongPlane
 from quorate.core.machine.results import failed
 from tests.consistency.store.conftest import StoreCluster
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-def plane_of(world: StoreCluster) -> tuple[StrongPlane, str]:
-    return world.hosts[0].stores.request_handler.plane.strong, world.name()
+def plane_of(harness: StoreCluster) -> tuple[StrongPlane, str]:
+    return harness.hosts[0].stores.request_handler.plane.strong, harness.name()
 
 
-async def test_a_store_without_strong_records_is_detected_cheaply(world: StoreCluster) -> None:
-    strong, name = plane_of(world)
+async def test_a_store_without_strong_records_is_detected_cheaply(harness: StoreCluster) -> None:
+    strong, name = plane_of(harness)
     assert not strong.has_any(name)
     assert strong.peek(name, "k") == ABSENT
     write = await strong.put(name, "k", b"1", floor=77, timeout_s=5)
@@ -34,8 +34,8 @@ async def test_a_store_without_strong_records_is_detected_cheaply(world: StoreCl
     assert strong.has_any(name), "a tombstone is a record"
 
 
-async def test_an_update_sees_every_other_and_loses_none(world: StoreCluster) -> None:
-    strong, name = plane_of(world)
+async def test_an_update_sees_every_other_and_loses_none(harness: StoreCluster) -> None:
+    strong, name = plane_of(harness)
 
     def more(value: bytes | None) -> bytes:
         return b"%d" % (int(value or b"0") + 1)
@@ -47,24 +47,24 @@ async def test_an_update_sees_every_other_and_loses_none(world: StoreCluster) ->
     assert (record.value, record.version) == (b"20", 20)
 
 
-async def test_a_write_that_always_loses_ends_by_its_deadline(world: StoreCluster) -> None:
-    strong, name = plane_of(world)
+async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreCluster) -> None:
+    strong, name = plane_of(harness)
     seen: list[bytes | None] = []
 
     class Busy(StrongPlane):
         async def _try(self, *args: Any) -> Any:
             return None, failed("compare_failed", [7, 7])
 
-    busy = Busy(world.hosts[0].group, lambda floor: floor + 1)
+    busy = Busy(harness.hosts[0].group, lambda floor: floor + 1)
 
     def note(value: bytes | None) -> bytes:
         seen.append(value)
         return b"x"
 
-    started = world.loop.time()
+    started = harness.loop.time()
     with pytest.raises(NotCommitted, match="other writers won"):
         await busy.update(name, "k", note, timeout_s=0.2)
-    assert 0.15 < world.loop.time() - started < 1.0
+    assert 0.15 < harness.loop.time() - started < 1.0
     assert len(seen) > 2, "it tried again, after pauses"
     assert strong.peek(name, "k") == ABSENT
 
@@ -75,8 +75,8 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(world: StoreCluste
         await strong.update(name, "k", fails, timeout_s=1)
 
 
-async def test_version_zero_means_that_there_is_nothing(world: StoreCluster) -> None:
-    strong, name = plane_of(world)
+async def test_version_zero_means_that_there_is_nothing(harness: StoreCluster) -> None:
+    strong, name = plane_of(harness)
     first = await strong.cas(name, "k", b"1", version=0, floor=0, timeout_s=5)
     assert first.version == 1
     with pytest.raises(Refused):

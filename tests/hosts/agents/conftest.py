@@ -47,7 +47,7 @@ class AgentCluster:
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[AgentCluster]:
+def harness() -> Iterator[AgentCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(begin(cluster), SCENARIO_S))

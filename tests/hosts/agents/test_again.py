@@ -8,12 +8,12 @@ from quorate import NameTaken
 from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.people import Scribe
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def test_a_request_starts_changes_and_stops_one_incarnation(world: AgentCluster) -> None:
-    a, b, c = (host.agents for host in world.hosts)
-    name = world.name()
+async def test_a_request_starts_changes_and_stops_one_incarnation(harness: AgentCluster) -> None:
+    a, b, c = (host.agents for host in harness.hosts)
+    name = harness.name()
     scribe = await a.start(Scribe, name, request_id="r-1", retry=3)
     await scribe.note("kept")
     again = await b.start(Scribe, name, request_id="r-1")
@@ -32,9 +32,9 @@ async def test_a_request_starts_changes_and_stops_one_incarnation(world: AgentCl
     assert await c.stop(name, retry=2) and not await c.stop(name, retry=2)
 
 
-async def test_a_request_stops_those_that_lived_when_it_came(world: AgentCluster) -> None:
-    a, b, _ = (host.agents for host in world.hosts)
-    names = [world.name("many") for _ in range(4)]
+async def test_a_request_stops_those_that_lived_when_it_came(harness: AgentCluster) -> None:
+    a, b, _ = (host.agents for host in harness.hosts)
+    names = [harness.name("many") for _ in range(4)]
     for name in names[:3]:
         await a.start(Scribe, name)
     assert await b.stop_matching("many", request_id="r-1") == 3
@@ -43,9 +43,9 @@ async def test_a_request_stops_those_that_lived_when_it_came(world: AgentCluster
     assert await a.stop_matching("many") == 1
 
 
-async def test_calls_that_set_a_value_can_be_repeated(world: AgentCluster) -> None:
-    a, b, _ = (host.agents for host in world.hosts)
-    name = world.name()
+async def test_calls_that_set_a_value_can_be_repeated(harness: AgentCluster) -> None:
+    a, b, _ = (host.agents for host in harness.hosts)
+    name = harness.name()
     await a.start(Scribe, name, hints={"host": "a"})
     places = [await one.move(name, "b", request_id="r-1", retry=2) for one in (a, b)]
     assert places[0] == places[1]

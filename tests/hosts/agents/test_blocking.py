@@ -66,15 +66,15 @@ class Ocr(quorate.Agent):
                 raise SystemExit(how)
 
 
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_a_body_has_its_arguments_and_attributes_and_the_state_is_for_the_loop(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
     """In virtual time, where bodies run on the loop."""
 
-    a = world.hosts[0].agents
+    a = harness.hosts[0].agents
     a.register(Ocr)
-    ocr = await a.start(Ocr, world.name(), hints={"host": "a"})
+    ocr = await a.start(Ocr, harness.name(), hints={"host": "a"})
     assert (await ocr.read("tea"))[0] == "TEA"
     assert await ocr.read_and_keep("two") == "TWO"
 

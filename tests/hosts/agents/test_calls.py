@@ -21,19 +21,19 @@ from quorate.hosts.model.context import AgentSettings
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Circle, Patient, Scribe, Shop, Small
 
-pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="world")]
+pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="harness")]
 
 
-async def start(world: AgentCluster, cls: Any, at: str) -> Any:
+async def start(harness: AgentCluster, cls: Any, at: str) -> Any:
     """(name, a proxy on the first host) of a new agent on host `at`."""
-    name = world.name()
-    await world.hosts[0].agents.start(cls, name, hints={"host": at})
-    return name, world.hosts[0].agents.get(name)
+    name = harness.name()
+    await harness.hosts[0].agents.start(cls, name, hints={"host": at})
+    return name, harness.hosts[0].agents.get(name)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_messages_of_one_sender_come_in_order(world: AgentCluster, at: str) -> None:
-    _, scribe = await start(world, Scribe, at)
+async def test_messages_of_one_sender_come_in_order(harness: AgentCluster, at: str) -> None:
+    _, scribe = await start(harness, Scribe, at)
     for number in range(300):
         if number % 7:
             scribe.tell.note(number)
@@ -43,18 +43,18 @@ async def test_messages_of_one_sender_come_in_order(world: AgentCluster, at: str
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_future_and_a_deadline(world: AgentCluster, at: str) -> None:
-    _, scribe = await start(world, Scribe, at)
+async def test_a_future_and_a_deadline(harness: AgentCluster, at: str) -> None:
+    _, scribe = await start(harness, Scribe, at)
     pending = scribe.ask.hold()
     assert not pending.done()
     with pytest.raises(Timeout if at == "a" else OutcomeUnknown):
         await scribe.options(timeout=0.05).note("behind the one that waits")
     name = scribe.name
-    opener = world.hosts[2].agents.get(name)
+    opener = harness.hosts[2].agents.get(name)
     opening = opener.ask.open()  # shared: it waits for the turn that holds the mailbox
     assert not opening.done()
     holder = next(
-        host.runtime.agents.here[name] for host in world.hosts if name in host.runtime.agents.here
+        host.runtime.agents.here[name] for host in harness.hosts if name in host.runtime.agents.here
     )
     await until(lambda: getattr(holder.agent, "gate", None))  # it may still be activating
     if at == "b":  # the host it went to counts by itself, from when it came
@@ -70,10 +70,10 @@ async def test_a_future_and_a_deadline(world: AgentCluster, at: str) -> None:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 async def test_the_pending_asks_of_a_host_are_limited(
-    world: AgentCluster, at: str, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, at: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    _, scribe = await start(world, Scribe, at)
-    calls = world.hosts[0].runtime.agents.parts.calls
+    _, scribe = await start(harness, Scribe, at)
+    calls = harness.hosts[0].runtime.agents.parts.calls
     assert calls.asks_max == AgentSettings().calls_pending_max
     assert calls.asks == 0, "those of other stories have ended"
     monkeypatch.setattr(calls, "asks_max", 10)
@@ -83,7 +83,7 @@ async def test_the_pending_asks_of_a_host_are_limited(
     with pytest.raises(Overloaded):
         await scribe.note("one too many")
     scribe.tell.note("nobody waits for a tell")
-    here = next(host.runtime.agents.here for host in world.hosts if host.id == at)
+    here = next(host.runtime.agents.here for host in harness.hosts if host.id == at)
     await until(lambda: scribe.name in here)
     scribe_there: Any = here[scribe.name].agent
     await until(lambda: getattr(scribe_there, "gate", None))  # it may still be activating
@@ -95,9 +95,9 @@ async def test_the_pending_asks_of_a_host_are_limited(
 
 @pytest.mark.parametrize("at", ["a", "b"])
 async def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_from(
-    world: AgentCluster, at: str
+    harness: AgentCluster, at: str
 ) -> None:
-    _, scribe = await start(world, Scribe, at)
+    _, scribe = await start(harness, Scribe, at)
     with pytest.raises(AgentError) as raised:
         await scribe.raise_error("which page?")
     error = raised.value
@@ -118,24 +118,26 @@ async def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_f
     assert await scribe.note("fine") == 1
 
 
-async def test_an_agent_knows_who_calls(world: AgentCluster) -> None:
-    _, first = await start(world, Scribe, "a")
-    name, _ = await start(world, Scribe, "b")
-    assert (await world.hosts[1].agents.get(name).who())[:2] == ["b", ""]
+async def test_an_agent_knows_who_calls(harness: AgentCluster) -> None:
+    _, first = await start(harness, Scribe, "a")
+    name, _ = await start(harness, Scribe, "b")
+    assert (await harness.hosts[1].agents.get(name).who())[:2] == ["b", ""]
     host, caller, epoch = await first.ask_of(name, "who")
     assert (host, caller) == ("a", first.name) and epoch > 0
 
 
-async def test_shared_methods_overlap_and_others_do_not(world: AgentCluster) -> None:
-    _, scribe = await start(world, Scribe, "b")
+async def test_shared_methods_overlap_and_others_do_not(harness: AgentCluster) -> None:
+    _, scribe = await start(harness, Scribe, "b")
     overlapping = [scribe.ask.overlap() for _ in range(5)]
     await scribe.open()  # a sixth one, while the five wait
     assert [await one for one in overlapping] == ["overlapped"] * 5
 
 
-async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: AgentCluster) -> None:
-    one, first = await start(world, Scribe, "a")
-    two, _ = await start(world, Scribe, "b")
+async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(
+    harness: AgentCluster,
+) -> None:
+    one, first = await start(harness, Scribe, "a")
+    two, _ = await start(harness, Scribe, "b")
     assert await first.ask_of(two, "ask_of", one, "read") == []
     with pytest.raises(CircularAsk, match=f"{one} > {two} > {one}"):
         await first.ask_of(two, "ask_of", one, "note", "never")
@@ -144,10 +146,12 @@ async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(world: Ag
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_deadlock_is_detected_and_one_agent_gets_the_error(world: AgentCluster, at: str) -> None:
+def test_a_deadlock_is_detected_and_one_agent_gets_the_error(
+    harness: AgentCluster, at: str
+) -> None:
     async def scenario() -> None:
-        a, _, _ = world.hosts
-        names = [world.name() for _ in range(3)]
+        a, _, _ = harness.hosts
+        names = [harness.name() for _ in range(3)]
         for number, name in enumerate(names):
             await a.agents.start(Circle, name, hints={"host": "a" if number else at})
         ring = list(zip(names, [*names[1:], names[0]], strict=True))
@@ -160,14 +164,16 @@ def test_a_deadlock_is_detected_and_one_agent_gets_the_error(world: AgentCluster
         assert all(name in str(refused[0]) for name in names)
 
     Circle.arrived = 0
-    world.run(scenario())
+    harness.run(scenario())
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: AgentCluster, at: str) -> None:
+async def test_a_full_mailbox_refuses_or_has_the_caller_wait(
+    harness: AgentCluster, at: str
+) -> None:
     for cls in (Small, Patient):
-        _, small = await start(world, cls, at)
-        here = next(h for h in world.hosts if h.id == at).runtime.agents.here
+        _, small = await start(harness, cls, at)
+        here = next(h for h in harness.hosts if h.id == at).runtime.agents.here
         running = small.ask.hold()
         activation = None
         while activation is None or activation.turn is None:
@@ -186,9 +192,9 @@ async def test_a_full_mailbox_refuses_or_has_the_caller_wait(world: AgentCluster
         assert await small.read() == ([0, 1] if cls is Small else [0, 1, 2, 3])
 
 
-async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: AgentCluster) -> None:
-    a, _, _ = world.hosts
-    name = world.name("nobody")
+async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(harness: AgentCluster) -> None:
+    a, _, _ = harness.hosts
+    name = harness.name("nobody")
     with pytest.raises(AgentNotFound):
         await a.agents.get(name).note("hello")
     a.agents.get(name).tell.note("hello")
@@ -198,11 +204,11 @@ async def test_a_tell_to_nobody_is_a_dead_letter_and_an_ask_an_error(world: Agen
     assert "does not exist" in letter.why
 
 
-async def test_options_are_checked_where_they_are_given(world: AgentCluster) -> None:
-    proxy = world.hosts[0].agents.get("anybody")
+async def test_options_are_checked_where_they_are_given(harness: AgentCluster) -> None:
+    proxy = harness.hosts[0].agents.get("anybody")
     for wrong in ({"timeout": 0}, {"consistency": "weak"}, {"delivery": "twice"}):
         with pytest.raises(UsageError):
             proxy.options(**wrong)
-    name, shop = await start(world, Shop, "b")
+    name, shop = await start(harness, Shop, "b")
     await shop.options(consistency="strong", timeout=5).write("note", "kept")
-    assert (await world.hosts[2].agents.get(name).report())["note"] == "kept"
+    assert (await harness.hosts[2].agents.get(name).report())["note"] == "kept"

@@ -13,15 +13,15 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Worker
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def start(world: AgentCluster, at: str) -> tuple[Any, Any]:
+async def start(harness: AgentCluster, at: str) -> tuple[Any, Any]:
     """(a proxy on the first host, the object) of a new worker on host `at`."""
-    name = world.name()
-    first = world.hosts[0]
+    name = harness.name()
+    first = harness.hosts[0]
     await first.agents.start(Worker, name, hints={"host": at})
-    there = next(host for host in world.hosts if host.id == at)
+    there = next(host for host in harness.hosts if host.id == at)
     assert await first.agents.get(name).read() == []
     return first.agents.get(name), there.runtime.agents.here[name].agent
 
@@ -29,9 +29,9 @@ async def start(world: AgentCluster, at: str) -> tuple[Any, Any]:
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("method", ["toil", "deaf", "watch"])
 async def test_a_cancelled_call_is_stopped_and_rolled_back(
-    world: AgentCluster, at: str, method: str
+    harness: AgentCluster, at: str, method: str
 ) -> None:
-    worker, there = await start(world, at)
+    worker, there = await start(harness, at)
     call = asyncio.create_task(getattr(worker.options(on_cancel="stop"), method)())
     await until(lambda: there.lines)
     call.cancel()
@@ -44,9 +44,9 @@ async def test_a_cancelled_call_is_stopped_and_rolled_back(
 
 @pytest.mark.parametrize("at", ["a", "b"])
 async def test_the_holder_of_a_cancelled_answer_learns_of_the_rollback(
-    world: AgentCluster, at: str
+    harness: AgentCluster, at: str
 ) -> None:
-    worker, there = await start(world, at)
+    worker, there = await start(harness, at)
     pending = worker.ask.stoppable()
     waiting = worker.options(on_cancel="stop").ask.toil()
     await until(lambda: there.lines)
@@ -62,9 +62,9 @@ async def test_the_holder_of_a_cancelled_answer_learns_of_the_rollback(
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("awaited", [True, False])
 async def test_a_call_that_is_tried_again_stops_as_well(
-    world: AgentCluster, at: str, awaited: bool
+    harness: AgentCluster, at: str, awaited: bool
 ) -> None:
-    worker, there = await start(world, at)
+    worker, there = await start(harness, at)
     again = worker.options(on_cancel="stop", retry=3)
     if awaited:
         call = asyncio.create_task(again.toil())
@@ -83,8 +83,8 @@ async def test_a_call_that_is_tried_again_stops_as_well(
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_its_deadline_stops_it_too(world: AgentCluster, at: str) -> None:
-    worker, there = await start(world, at)
+async def test_its_deadline_stops_it_too(harness: AgentCluster, at: str) -> None:
+    worker, there = await start(harness, at)
     with pytest.raises(Cancelled, match=r"deadline passed; rolled back"):
         await worker.options(timeout=0.2, on_cancel="stop").toil()
     assert there.lines == ["begun", "stopped"]
@@ -92,9 +92,9 @@ async def test_its_deadline_stops_it_too(world: AgentCluster, at: str) -> None:
 
 
 @pytest.mark.parametrize("method", ["toil", "ask_and_toil"])
-async def test_cancellation_propagates_to_nested_asks(world: AgentCluster, method: str) -> None:
-    first, one = await start(world, "b")
-    second, other = await start(world, "c")
+async def test_cancellation_propagates_to_nested_asks(harness: AgentCluster, method: str) -> None:
+    first, one = await start(harness, "b")
+    second, other = await start(harness, "c")
     pending = getattr(first.options(on_cancel="stop").ask, method)(second.name)
     await until(lambda: one.lines and other.lines)
     pending.cancel()
@@ -107,9 +107,9 @@ async def test_cancellation_propagates_to_nested_asks(world: AgentCluster, metho
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize(("method", "how"), [("hold", None), ("pay", "stop")])
 async def test_a_plain_call_and_one_that_finishes_go_on(
-    world: AgentCluster, at: str, method: str, how: str | None
+    harness: AgentCluster, at: str, method: str, how: str | None
 ) -> None:
-    worker, there = await start(world, at)
+    worker, there = await start(harness, at)
     call = asyncio.create_task(getattr(worker.options(on_cancel=how), method)())
     await until(lambda: there.gate)
     activation = there._activation
@@ -123,8 +123,8 @@ async def test_a_plain_call_and_one_that_finishes_go_on(
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_method_says_how_long_it_takes(world: AgentCluster, at: str) -> None:
-    worker, there = await start(world, at)
+async def test_a_method_says_how_long_it_takes(harness: AgentCluster, at: str) -> None:
+    worker, there = await start(harness, at)
     pending = worker.ask.slow(30)
     deadline = pending._message.deadline
     assert deadline > there._activation.host.now() + 50, "also while it is on its way"
@@ -136,11 +136,11 @@ async def test_a_method_says_how_long_it_takes(world: AgentCluster, at: str) -> 
     assert await worker.read() == [], "its turn was ended"
 
 
-async def test_a_call_whose_asker_is_gone_is_stopped(world: AgentCluster) -> None:
-    worker, there = await start(world, "b")
+async def test_a_call_whose_asker_is_gone_is_stopped(harness: AgentCluster) -> None:
+    worker, there = await start(harness, "b")
     pending = worker.ask.stoppable()
     await until(lambda: there.lines)
-    a, b, _ = (host.runtime.agents for host in world.hosts)
+    a, b, _ = (host.runtime.agents for host in harness.hosts)
     b.parts.terms.on_peer_down("a")
     with pytest.raises(OutcomeUnknown, match="cannot be reached"):
         await pending
@@ -148,19 +148,19 @@ async def test_a_call_whose_asker_is_gone_is_stopped(world: AgentCluster) -> Non
     assert not a.parts.calls.finder.pending
 
 
-async def test_a_call_is_stopped_where_its_agent_moved_to(world: AgentCluster) -> None:
-    worker, there = await start(world, "b")
+async def test_a_call_is_stopped_where_its_agent_moved_to(harness: AgentCluster) -> None:
+    worker, there = await start(harness, "b")
     opening = worker.ask.hold()
     await until(lambda: there.gate)
     pending = worker.ask.stoppable()
     activation = there._activation
     await until(lambda: activation.queue)
-    moving = asyncio.create_task(world.hosts[0].agents.move(worker.name, "c"))
+    moving = asyncio.create_task(harness.hosts[0].agents.move(worker.name, "c"))
     await until(lambda: activation.paused)
     there.gate.set()
     await moving
     assert await opening == "released"
-    here = world.hosts[2].runtime.agents.here
+    here = harness.hosts[2].runtime.agents.here
     await until(lambda: worker.name in here)
     await until(lambda: "begun" in getattr(here[worker.name].agent, "lines", ()))
     assert pending.cancel()
@@ -169,9 +169,9 @@ async def test_a_call_is_stopped_where_its_agent_moved_to(world: AgentCluster) -
 
 
 async def test_a_host_that_would_ignore_it_gets_no_such_call(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    worker, there = await start(world, "b")
+    worker, there = await start(harness, "b")
     monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
     with pytest.raises(NotCommitted, match="upgrade"):
         await worker.options(on_cancel="stop").note("never")

@@ -43,36 +43,36 @@ class Waiter(quorate.Agent):
         return "answer"
 
 
-async def waiters(world: AgentCluster, *at: str) -> list[Any]:
+async def waiters(harness: AgentCluster, *at: str) -> list[Any]:
     Waiter.told = asyncio.Event()
-    for host in world.hosts:
+    for host in harness.hosts:
         host.agents.register(Waiter)
-    a = world.hosts[0].agents
-    started = [await a.start(Waiter, world.name(), hints={"host": host}) for host in at]
+    a = harness.hosts[0].agents
+    started = [await a.start(Waiter, harness.name(), hints={"host": host}) for host in at]
     return [one.options(timeout=20) for one in started]
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-@pytest.mark.runner(fixture="world")
-async def test_a_circle_is_found_behind_a_full_mailbox(world: AgentCluster, at: str) -> None:
-    one, two, crowd = await waiters(world, "a", at, "b")
+@pytest.mark.runner(fixture="harness")
+async def test_a_circle_is_found_behind_a_full_mailbox(harness: AgentCluster, at: str) -> None:
+    one, two, crowd = await waiters(harness, "a", at, "b")
     first = one.ask.ask_when_told(two.name, "answer")
     others = [crowd.ask.ask_beside(one.name) for _ in range(200)]
     await asyncio.sleep(0.5)  # tidy-ok: virtual time
     second = two.ask.ask_now(one.name, "answer")
     await asyncio.sleep(0.5)  # tidy-ok: virtual time
     Waiter.told.set()
-    began = world.loop.time()
+    began = harness.loop.time()
     ends = await asyncio.gather(first, second, return_exceptions=True)
     assert sorted(map(type, ends), key=str) == sorted([CircularAsk, str], key=str), ends
-    assert world.loop.time() - began < 2
+    assert harness.loop.time() - began < 2
     assert await asyncio.gather(*others) == ["answer"] * 200
 
 
-def test_a_circle_of_very_many_is_found(world: AgentCluster) -> None:
+def test_a_circle_of_very_many_is_found(harness: AgentCluster) -> None:
     async def scenario() -> None:
-        a = world.hosts[0].agents
-        names = [world.name() for _ in range(120)]
+        a = harness.hosts[0].agents
+        names = [harness.name() for _ in range(120)]
         for number, name in enumerate(names):
             await a.start(Circle, name, hints={"host": "b" if number == 7 else "a"})
         ring = zip(names, [*names[1:], names[0]], strict=True)
@@ -86,12 +86,12 @@ def test_a_circle_of_very_many_is_found(world: AgentCluster) -> None:
         assert sum(isinstance(one, CircularAsk) for one in answers) == 1, answers
 
     Circle.arrived = 0
-    world.run(scenario())
+    harness.run(scenario())
 
 
-@pytest.mark.runner(fixture="world")
-async def test_a_call_of_a_shared_method_is_not_a_deadlock(world: AgentCluster) -> None:
-    one, two = await waiters(world, "a", "b")
+@pytest.mark.runner(fixture="harness")
+async def test_a_call_of_a_shared_method_is_not_a_deadlock(harness: AgentCluster) -> None:
+    one, two = await waiters(harness, "a", "b")
     first = one.ask.ask_now(two.name, "answer_slowly")
     await asyncio.sleep(0.3)  # tidy-ok: virtual time
     second = two.ask.ask_now(one.name, "answer")

@@ -15,14 +15,14 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Clerk
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def start(world: AgentCluster, at: str) -> Any:
+async def start(harness: AgentCluster, at: str) -> Any:
     """A proxy on the first host of a new clerk on host `at`."""
-    name = world.name("clerk")
-    await world.hosts[0].agents.start(Clerk, name, hints={"host": at})
-    return world.hosts[0].agents.get(name)
+    name = harness.name("clerk")
+    await harness.hosts[0].agents.start(Clerk, name, hints={"host": at})
+    return harness.hosts[0].agents.get(name)
 
 
 async def taken(clerk: Any, count: int) -> list[Any]:
@@ -33,18 +33,18 @@ async def taken(clerk: Any, count: int) -> list[Any]:
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-async def test_tells_arrive_in_order_across_moves(world: AgentCluster, delivery: str) -> None:
-    one, two = await start(world, "a"), await start(world, "b")
+async def test_tells_arrive_in_order_across_moves(harness: AgentCluster, delivery: str) -> None:
+    one, two = await start(harness, "a"), await start(harness, "b")
     for turn in range(6):
         await one.pass_on(delivery, two.name, *range(5 * turn, 5 * turn + 5))
-        await world.hosts[0].agents.move(two.name, "cab"[turn % 3])
+        await harness.hosts[0].agents.move(two.name, "cab"[turn % 3])
         if delivery == "exactly_once":  # otherwise the host that is left still has some of it
-            await world.hosts[0].agents.move(one.name, "bca"[turn % 3])
+            await harness.hosts[0].agents.move(one.name, "bca"[turn % 3])
     assert await taken(two, 30) == [[one.name, number] for number in range(30)]
 
 
-async def test_a_turn_that_is_rolled_back_sends_no_tells(world: AgentCluster) -> None:
-    one, two = await start(world, "a"), await start(world, "b")
+async def test_a_turn_that_is_rolled_back_sends_no_tells(harness: AgentCluster) -> None:
+    one, two = await start(harness, "a"), await start(harness, "b")
     with pytest.raises(AgentError, match="second thoughts"):
         await one.pass_on("exactly_once", two.name, "never", fails=True)
     await one.pass_on("exactly_once", two.name, "kept")
@@ -52,8 +52,8 @@ async def test_a_turn_that_is_rolled_back_sends_no_tells(world: AgentCluster) ->
 
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
-async def test_a_program_tells_too(world: AgentCluster, delivery: Any) -> None:
-    clerk = await start(world, "b")
+async def test_a_program_tells_too(harness: AgentCluster, delivery: Any) -> None:
+    clerk = await start(harness, "b")
     for number in range(20):
         clerk.options(delivery=delivery).tell.take(number)
     assert await taken(clerk, 20) == [["", number] for number in range(20)]
@@ -62,13 +62,13 @@ async def test_a_program_tells_too(world: AgentCluster, delivery: Any) -> None:
 
 @pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
 def test_a_message_that_fails_too_often_becomes_a_retryable_dead_letter(
-    world: AgentCluster, delivery: Any, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, delivery: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:
-        one, two = await start(world, "a"), await start(world, "b")
+        one, two = await start(harness, "a"), await start(harness, "b")
         monkeypatch.setattr(Clerk, "broken", True)
         await one.pass_on(delivery, two.name, "first")
-        letters = world.hosts[0].agents.dead_letters
+        letters = harness.hosts[0].agents.dead_letters
         await until(lambda: letters(two.name))
         (letter,) = letters(two.name)
         assert (letter.method, letter.sender) == ("take", one.name) and "no pen" in letter.why
@@ -79,32 +79,32 @@ def test_a_message_that_fails_too_often_becomes_a_retryable_dead_letter(
         assert [line for _, line in await taken(two, 2)] == ["second", "first"]
 
     monkeypatch.setattr("quorate.hosts.agents.messaging.guaranteed.RETRY", Retry(3, delay=0.1))
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_a_message_waits_until_its_recipient_exists(world: AgentCluster) -> None:
-    one, name = await start(world, "a"), world.name("later")
+async def test_a_message_waits_until_its_recipient_exists(harness: AgentCluster) -> None:
+    one, name = await start(harness, "a"), harness.name("later")
     await one.pass_on("exactly_once", name, "hello", "again")
     await asyncio.sleep(1)  # tidy-ok: virtual time
-    clerk = await world.hosts[1].agents.start(Clerk, name)
+    clerk = await harness.hosts[1].agents.start(Clerk, name)
     assert await taken(clerk, 2) == [[one.name, "hello"], [one.name, "again"]]
-    nobody = world.name("nobody")
+    nobody = harness.name("nobody")
     await one.pass_on("exactly_once", nobody, "hello")
     await asyncio.sleep(20)  # tidy-ok: virtual time
 
 
-async def test_handled_messages_leave_nothing(world: AgentCluster) -> None:
-    one, two = await start(world, "a"), await start(world, "c")
+async def test_handled_messages_leave_nothing(harness: AgentCluster) -> None:
+    one, two = await start(harness, "a"), await start(harness, "c")
     for at in range(5):
         await one.pass_on("exactly_once", two.name, *range(20 * at, 20 * at + 20))
     await taken(two, 100)
-    machine = world.hosts[0].runtime.group.machine
+    machine = harness.hosts[0].runtime.group.machine
     while machine.kv_range(prefix=f"{two.name}*", ns=AGENT_MESSAGES):  # noqa: ASYNC110 - as above
         await asyncio.sleep(0.1)  # tidy-ok: virtual time
 
 
 async def test_a_message_does_not_pay_for_those_before_it(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read: list[int] = []
     range_prefix = KvSpace.range_prefix
@@ -114,7 +114,7 @@ async def test_a_message_does_not_pay_for_those_before_it(
         read.append(len(rows))
         return rows
 
-    one, two = await start(world, "a"), await start(world, "b")
+    one, two = await start(harness, "a"), await start(harness, "b")
     monkeypatch.setattr(KvSpace, "range_prefix", counted)
     for number in range(60):  # handled ones are deleted together, later
         await one.pass_on("exactly_once", two.name, number)
@@ -123,13 +123,13 @@ async def test_a_message_does_not_pay_for_those_before_it(
 
 
 async def test_an_impossible_delivery_guarantee_is_refused(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one, two = await start(world, "a"), await start(world, "b")
+    one, two = await start(harness, "a"), await start(harness, "b")
     with pytest.raises(UsageError, match="was sent at most once"):
-        world.hosts[0].agents.get("nobody:1").tell.take("hello")
-        await until(lambda: world.hosts[0].agents.dead_letters("nobody:1"))
-        await world.hosts[0].agents.dead_letters("nobody:1")[0].retry()
+        harness.hosts[0].agents.get("nobody:1").tell.take("hello")
+        await until(lambda: harness.hosts[0].agents.dead_letters("nobody:1"))
+        await harness.hosts[0].agents.dead_letters("nobody:1")[0].retry()
 
     def speaks(_: AgentHosts, host: str) -> int:
         return 1 if host == "b" else 2

@@ -22,11 +22,13 @@ EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 20
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("level", ["strong", "eventual"])
-def test_a_value_arrives_unchanged_or_is_refused(world: AgentCluster, at: str, level: str) -> None:
-    here = world.hosts[0]
+def test_a_value_arrives_unchanged_or_is_refused(
+    harness: AgentCluster, at: str, level: str
+) -> None:
+    here = harness.hosts[0]
 
     async def doors(value: Any) -> None:
-        name = world.name("keeper")
+        name = harness.name("keeper")
         agent = await here.agents.start(Keeper, name, args={"first": value}, hints={"host": at})
         try:
             found = await agent.echo(value, named=value)
@@ -50,31 +52,31 @@ def test_a_value_arrives_unchanged_or_is_refused(world: AgentCluster, at: str, l
             codec.encode_value(value, depth_max=VALUE_DEPTH_MAX - 3)
         except UsageError:
             with pytest.raises(UsageError, match="levels"):
-                world.run(doors([[[value]]]))
+                harness.run(doors([[[value]]]))
         else:
-            world.run(doors(value))
+            harness.run(doors(value))
 
     scenario()
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("value", ["\ud800", 1 << 5000, object()], ids=["text", "int", "object"])
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_an_unencodable_value_is_refused_in_local_calls_too(
-    world: AgentCluster, at: str, value: Any
+    harness: AgentCluster, at: str, value: Any
 ) -> None:
-    name = world.name("keeper")
-    agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
+    name = harness.name("keeper")
+    agent = await harness.hosts[0].agents.start(Keeper, name, hints={"host": at})
     with pytest.raises(UsageError, match="arguments cannot be encoded"):
         await agent.echo(value)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_an_error_with_a_text_that_cannot_be_written_comes_back_too(
-    world: AgentCluster, at: str
+    harness: AgentCluster, at: str
 ) -> None:
-    name = world.name("keeper")
-    agent = await world.hosts[0].agents.start(Keeper, name, hints={"host": at})
+    name = harness.name("keeper")
+    agent = await harness.hosts[0].agents.start(Keeper, name, hints={"host": at})
     with pytest.raises(AgentError, match="ValueError: no bread"):
         await agent.fail("no bread")

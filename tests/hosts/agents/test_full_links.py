@@ -39,10 +39,10 @@ def full(host: Host) -> Iterator[list[Any]]:
         outbox._send = send
 
 
-async def answers(world: AgentCluster) -> list[Any]:
+async def answers(harness: AgentCluster) -> list[Any]:
     """Of three asks whose answers found no room at first."""
-    a, b, _ = world.hosts
-    scribe = await a.agents.start(Scribe, world.name(), hints={"host": "b"})
+    a, b, _ = harness.hosts
+    scribe = await a.agents.start(Scribe, harness.name(), hints={"host": "b"})
     assert await scribe.note("first") == 1
     with full(b) as refused:
         pending = [asyncio.ensure_future(scribe.note(n)) for n in range(3)]
@@ -51,26 +51,26 @@ async def answers(world: AgentCluster) -> list[Any]:
     return await asyncio.gather(*pending, return_exceptions=True)
 
 
-def test_answers_wait_for_room(world: AgentCluster) -> None:
-    assert world.run(answers(world)) == [2, 3, 4]
+def test_answers_wait_for_room(harness: AgentCluster) -> None:
+    assert harness.run(answers(harness)) == [2, 3, 4]
 
 
 def test_an_answer_that_is_thrown_away_is_noticed(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def throw_away(self: Outbox, peer: str, row: Row) -> None:
         row[1]()
 
     monkeypatch.setattr(Outbox, "_buffer_or_fail", throw_away)
-    assert any(isinstance(one, OutcomeUnknown) for one in world.run(answers(world)))
+    assert any(isinstance(one, OutcomeUnknown) for one in harness.run(answers(harness)))
 
 
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    a, b, _ = world.hosts
-    keeper = await a.agents.start(Keeper, world.name(), args={"first": 1}, hints={"host": "b"})
+    a, b, _ = harness.hosts
+    keeper = await a.agents.start(Keeper, harness.name(), args={"first": 1}, hints={"host": "b"})
     await keeper.echo("hello")
     large, now = b"x" * (KEPT_BYTES_MAX // 3), b.runtime.group.clock.monotonic
     with full(b):

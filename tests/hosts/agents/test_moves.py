@@ -14,18 +14,18 @@ from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Scribe, Shop
 from tests.scenarios import FAST, SCENARIO_S, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def test_callers_on_all_hosts_notice_nothing_of_a_move(world: AgentCluster) -> None:
-    a, _, _ = world.hosts
-    name = world.name()
+async def test_callers_on_all_hosts_notice_nothing_of_a_move(harness: AgentCluster) -> None:
+    a, _, _ = harness.hosts
+    name = harness.name()
     await a.agents.start(Scribe, name, hints={"host": "a"})
     sent: dict[str, int] = dict.fromkeys("abc", 0)
     moving = True
 
     async def call(host_at: int) -> None:
-        host = world.hosts[host_at]
+        host = harness.hosts[host_at]
         scribe = host.agents.get(name)
         while moving:
             for _ in range(5):
@@ -37,7 +37,7 @@ async def test_callers_on_all_hosts_notice_nothing_of_a_move(world: AgentCluster
     callers = [asyncio.ensure_future(call(at)) for at in range(3)]
     for turn in range(12):
         to = "bca"[turn % 3]
-        place = await world.hosts[turn % 3].agents.move(name, to)
+        place = await harness.hosts[turn % 3].agents.move(name, to)
         assert place.host == to
     moving = False
     await asyncio.gather(*callers)
@@ -45,13 +45,13 @@ async def test_callers_on_all_hosts_notice_nothing_of_a_move(world: AgentCluster
     for host, count in sent.items():
         of_host = [number for who, number in lines if who == host]
         assert of_host == list(range(count)), f"{host}: lost, doubled or out of order"
-    assert not [one for host in world.hosts for one in host.agents.dead_letters(name)]
+    assert not [one for host in harness.hosts for one in host.agents.dead_letters(name)]
 
 
 @pytest.mark.parametrize("strategy", ["checkpoint_restore", "state_transfer", "cold_start"])
-async def test_what_moves_with_the_agent(world: AgentCluster, strategy: str) -> None:
-    a, b, _ = world.hosts
-    shop_name, scribe_name = world.name(), world.name()
+async def test_what_moves_with_the_agent(harness: AgentCluster, strategy: str) -> None:
+    a, b, _ = harness.hosts
+    shop_name, scribe_name = harness.name(), harness.name()
     shop = await a.agents.start(Shop, shop_name, hints={"host": "a"})
     scribe = await a.agents.start(Scribe, scribe_name, hints={"host": "a"})
     await shop.sell(4)
@@ -67,28 +67,28 @@ async def test_what_moves_with_the_agent(world: AgentCluster, strategy: str) -> 
     assert await scribe.read() == ([] if strategy == "cold_start" else ["in memory"])
 
 
-async def test_an_impossible_move_fails_and_the_agent_stays(world: AgentCluster) -> None:
-    a, _, _ = world.hosts
-    name = world.name()
+async def test_an_impossible_move_fails_and_the_agent_stays(harness: AgentCluster) -> None:
+    a, _, _ = harness.hosts
+    name = harness.name()
     scribe = await a.agents.start(Scribe, name, hints={"host": "a"})
     with pytest.raises(NotFound, match="no host 'nowhere'"):
         await a.agents.move(name, "nowhere")
     with pytest.raises(UsageError, match="strategy"):
         await a.agents.move(name, "b", "teleport")
     with pytest.raises(AgentNotFound):
-        await a.agents.move(world.name("nobody"), "b")
+        await a.agents.move(harness.name("nobody"), "b")
     assert await scribe.note("still here") == 1
 
 
-async def test_draining_a_host_fails_no_call(world: AgentCluster) -> None:
-    a, *_ = world.hosts
-    names = [world.name("drained") for _ in range(60)]
+async def test_draining_a_host_fails_no_call(harness: AgentCluster) -> None:
+    a, *_ = harness.hosts
+    names = [harness.name("drained") for _ in range(60)]
     await asyncio.gather(*(a.agents.start(Scribe, name, hints={"host": "c"}) for name in names))
     counts = dict.fromkeys(names, 0)
     draining = True
 
     async def call(name: str, host_at: int) -> None:
-        scribe = world.hosts[host_at % 2].agents.get(name)
+        scribe = harness.hosts[host_at % 2].agents.get(name)
         while draining:
             counts[name] += 1
             assert await scribe.note(counts[name]) == counts[name]

@@ -207,13 +207,13 @@ HOW = {
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_any_exception_reaches_the_caller_and_the_agent_continues(
-    world: AgentCluster, at: str
+    harness: AgentCluster, at: str
 ) -> None:
-    for host in world.hosts:
+    for host in harness.hosts:
         host.agents.register(Raises)
-    agent = await world.hosts[0].agents.start(Raises, world.name(), hints={"host": at})
+    agent = await harness.hosts[0].agents.start(Raises, harness.name(), hints={"host": at})
     loop, failed = asyncio.get_running_loop(), 0
     for how, text in HOW.items():
         for method in (agent.fail, agent.fail_beside, agent.fail_plainly):

@@ -62,8 +62,8 @@ def error_of(call: Any) -> quorate.QuorateError:
     return raised.value
 
 
-async def register(world: AgentCluster, cls: type[quorate.Agent]) -> None:
-    for host in world.hosts:
+async def register(harness: AgentCluster, cls: type[quorate.Agent]) -> None:
+    for host in harness.hosts:
         host.agents.register(cls)
     await asyncio.sleep(0.5)  # tidy-ok: in virtual time
 
@@ -113,12 +113,12 @@ def test_a_client_receives_the_outcome_of_any_class() -> None:
     assert (type(error), error.outcome) == (quorate.NotFound, "unknown")
 
 
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    await register(world, Checkout)
-    a, name = world.hosts[0], world.name()
+    await register(harness, Checkout)
+    a, name = harness.hosts[0], harness.name()
     await a.agents.start(Checkout, name, hints={"host": "b"})
     await a.agents.describe(name)  # its host knows the agent from now on
     calls = a.runtime.agents.parts.calls
@@ -130,16 +130,16 @@ async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(
     assert raised.value.outcome == "unknown"
 
 
-@pytest.mark.runner(fixture="world")
-async def test_a_start_that_times_out_may_still_succeed(world: AgentCluster) -> None:
-    await register(world, SlowStarter)
-    agents, name = world.hosts[0].agents, world.name()
+@pytest.mark.runner(fixture="harness")
+async def test_a_start_that_times_out_may_still_succeed(harness: AgentCluster) -> None:
+    await register(harness, SlowStarter)
+    agents, name = harness.hosts[0].agents, harness.name()
     with pytest.raises(quorate.Timeout) as raised:
         await agents.start(SlowStarter, name, timeout=0.5)
     assert raised.value.outcome == "unknown"
     await agents.get(name).ping()
     with pytest.raises(quorate.Timeout) as raised:
-        await agents.get(SlowStarter, world.name()).options(timeout=0.5).ping()
+        await agents.get(SlowStarter, harness.name()).options(timeout=0.5).ping()
     assert raised.value.outcome == "not_applied", "the message was never sent"
 
 

@@ -21,10 +21,10 @@ def test_a_compressible_batch_is_packed_and_unpacked_unchanged() -> None:
             unpacked(wrong)
 
 
-@pytest.mark.runner(fixture="world")
-async def test_far_hosts_get_large_messages_packed(world: AgentCluster) -> None:
-    a, b, _ = world.hosts
-    keeper = await a.agents.start(Keeper, world.name(), hints={"host": "b"})
+@pytest.mark.runner(fixture="harness")
+async def test_far_hosts_get_large_messages_packed(harness: AgentCluster) -> None:
+    a, b, _ = harness.hosts
+    keeper = await a.agents.start(Keeper, harness.name(), hints={"host": "b"})
     outboxes = [host.runtime.agents.parts.outbox for host in (a, b)]
     text = "two cups of tea, " * 10_000
     assert await keeper.echo(text) == [text, None]

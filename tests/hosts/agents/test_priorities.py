@@ -42,13 +42,13 @@ def test_as_a_whole_it_is_in_the_order_of_arrival() -> None:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_busy_agent_takes_what_is_urgent_first(world: AgentCluster, at: str) -> None:
+def test_a_busy_agent_takes_what_is_urgent_first(harness: AgentCluster, at: str) -> None:
     async def scenario() -> None:
-        a = world.hosts[0]
-        name = world.name()
+        a = harness.hosts[0]
+        name = harness.name()
         scribe: Any = await a.agents.start(Scribe, name, hints={"host": at})
         held = scribe.ask.hold()
-        here = next(host for host in world.hosts if host.id == at).runtime.agents.here
+        here = next(host for host in harness.hosts if host.id == at).runtime.agents.here
         await until(lambda: name in here and getattr(here[name].agent, "gate", None))
         for number in range(3):
             for priority in ("low", "normal", "high"):
@@ -60,4 +60,4 @@ def test_a_busy_agent_takes_what_is_urgent_first(world: AgentCluster, at: str) -
         lines = await scribe.read()
         assert lines == [f"{one} {at}" for one in ("high", "normal", "low") for at in range(3)]
 
-    world.run(scenario())
+    harness.run(scenario())

@@ -19,12 +19,12 @@ from quorate.core.machine.records import Event
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Keeps, Scribe, Shop, Starts
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def test_an_agent_is_found_from_every_host_by_its_name(world: AgentCluster) -> None:
-    a, b, c = world.hosts
-    name = world.name("user:7:cart")
+async def test_an_agent_is_found_from_every_host_by_its_name(harness: AgentCluster) -> None:
+    a, b, c = harness.hosts
+    name = harness.name("user:7:cart")
     shop = await a.agents.start(Shop, name, meta={"model": "small"})
     assert await shop.sell(2) == 2
     for host in (a, b, c):
@@ -39,10 +39,10 @@ async def test_an_agent_is_found_from_every_host_by_its_name(world: AgentCluster
 
 
 async def test_a_name_has_one_holder_and_the_policy_says_what_a_second_start_does(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+    a, b, _ = harness.hosts
+    name = harness.name()
     await (await a.agents.start(Shop, name)).sell(5)
     with pytest.raises(NameTaken) as taken:
         await b.agents.start(Shop, name)
@@ -53,23 +53,25 @@ async def test_a_name_has_one_holder_and_the_policy_says_what_a_second_start_doe
     assert await fresh.sell() == 1, "another life, another state"
 
 
-async def test_first_calls_that_race_on_all_hosts_make_one_activation(world: AgentCluster) -> None:
-    name = world.name()
+async def test_first_calls_that_race_on_all_hosts_make_one_activation(
+    harness: AgentCluster,
+) -> None:
+    name = harness.name()
 
     async def visit(host_at: int) -> int:
-        host = world.hosts[host_at % 3]
+        host = harness.hosts[host_at % 3]
         agent = await host.agents.start(Starts, name, on_conflict="use_existing")
         return (await agent.counts())[0]
 
     assert set(await asyncio.gather(*(visit(at) for at in range(12)))) == {1}
-    assert await world.hosts[0].agents.get(name).counts() == [1, 1]
+    assert await harness.hosts[0].agents.get(name).counts() == [1, 1]
 
 
 async def test_a_name_is_free_straight_after_death_and_nobody_is_shown_the_corpse(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    a, b, c = world.hosts
-    name = world.name()
+    a, b, c = harness.hosts
+    name = harness.name()
     for life in range(5):
         scribe = await a.agents.start(Scribe, name)
         assert await scribe.note(life) == 1
@@ -83,9 +85,9 @@ async def test_a_name_is_free_straight_after_death_and_nobody_is_shown_the_corps
     assert not await c.agents.stop(name)
 
 
-async def test_state_is_a_lifes_own_unless_the_class_keeps_it(world: AgentCluster) -> None:
-    a, b, _ = world.hosts
-    shop, keeper = world.name(), world.name()
+async def test_state_is_a_lifes_own_unless_the_class_keeps_it(harness: AgentCluster) -> None:
+    a, b, _ = harness.hosts
+    shop, keeper = harness.name(), harness.name()
     await (await a.agents.start(Shop, shop)).sell(3)
     await (await a.agents.start(Keeps, keeper)).put(7)
     await a.agents.stop(shop)
@@ -94,9 +96,9 @@ async def test_state_is_a_lifes_own_unless_the_class_keeps_it(world: AgentCluste
     assert await (await b.agents.start(Keeps, keeper)).get() == 7
 
 
-async def test_lists_are_pages_in_the_order_of_names(world: AgentCluster) -> None:
-    a, _, _ = world.hosts
-    tag = world.name("page").replace(":", "-")
+async def test_lists_are_pages_in_the_order_of_names(harness: AgentCluster) -> None:
+    a, _, _ = harness.hosts
+    tag = harness.name("page").replace(":", "-")
     names = [f"{tag}/{at:02}" for at in range(25)]
     await asyncio.gather(*(a.agents.start(Scribe, name) for name in names))
     first = a.agents.list(prefix=tag, limit=10)
@@ -108,9 +110,9 @@ async def test_lists_are_pages_in_the_order_of_names(world: AgentCluster) -> Non
     assert a.agents.count(tag) == 0
 
 
-async def test_a_watch_tells_of_starts_moves_and_ends_in_order(world: AgentCluster) -> None:
-    a, _, _ = world.hosts
-    name = world.name("watched")
+async def test_a_watch_tells_of_starts_moves_and_ends_in_order(harness: AgentCluster) -> None:
+    a, _, _ = harness.hosts
+    name = harness.name("watched")
     seen: list[str] = []
 
     async def follow() -> None:
@@ -137,10 +139,10 @@ async def test_a_watch_tells_of_starts_moves_and_ends_in_order(world: AgentClust
 
 
 async def test_a_history_costs_what_is_new_and_what_it_gives(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    a, *_ = world.hosts
-    name, other = world.name(), world.name()
+    a, *_ = harness.hosts
+    name, other = harness.name(), harness.name()
     await a.agents.start(Scribe, name, hints={"host": "a"})
     for n in range(30):
         await a.kv.put(f"history/{n}", n)
@@ -162,23 +164,23 @@ async def test_a_history_costs_what_is_new_and_what_it_gives(
 
 
 async def test_on_start_runs_once_per_incarnation_and_its_error_fails_the_start(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+    a, b, _ = harness.hosts
+    name = harness.name()
     agent = await a.agents.start(Starts, name, hints={"host": "a"})
     await a.agents.move(name, "b")
     assert await agent.counts() == [1, 2]
-    broken = world.name()
+    broken = harness.name()
     with pytest.raises(StartFailed, match="RuntimeError: cannot start"):
         await b.agents.start(Starts, broken, args={"fail": True})
     assert b.agents.look(broken) is None
     assert await (await b.agents.start(Starts, broken)).counts() == [1, 1]
 
 
-async def test_an_agent_may_end_itself_with_its_turn(world: AgentCluster) -> None:
-    a, b, _ = world.hosts
-    name = world.name()
+async def test_an_agent_may_end_itself_with_its_turn(harness: AgentCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
     agent = await a.agents.start(Starts, name)
     assert await agent.end() == "bye"
     await until(lambda: b.agents.look(name) is None)
@@ -186,8 +188,8 @@ async def test_an_agent_may_end_itself_with_its_turn(world: AgentCluster) -> Non
         await agent.counts()
 
 
-async def test_an_invalid_start_is_refused_and_changes_nothing(world: AgentCluster) -> None:
-    a, _, _ = world.hosts
+async def test_an_invalid_start_is_refused_and_changes_nothing(harness: AgentCluster) -> None:
+    a, _, _ = harness.hosts
     for name in ("", "a*b", "~x", "x" * 300):
         with pytest.raises(UsageError):
             await a.agents.start(Shop, name)
@@ -202,8 +204,8 @@ async def test_an_invalid_start_is_refused_and_changes_nothing(world: AgentClust
     assert a.agents.look("x") is None
 
 
-async def test_agents_without_a_name_live_as_long_as_the_request(world: AgentCluster) -> None:
-    a, b, _ = world.hosts
+async def test_agents_without_a_name_live_as_long_as_the_request(harness: AgentCluster) -> None:
+    a, b, _ = harness.hosts
 
     async def request() -> tuple[str, int]:
         quick = await a.agents.spawn(Scribe)
@@ -221,30 +223,30 @@ async def test_agents_without_a_name_live_as_long_as_the_request(world: AgentClu
 
 
 async def test_stopping_a_locally_unknown_agent_waits_until_it_is_gone(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
     """For each pair of hosts, one starts and runs the agent, and the other stops it at once. A
     follower learns of the start only a moment later.
     """
 
-    for runs, stops in permutations(world.hosts, 2):
+    for runs, stops in permutations(harness.hosts, 2):
         for _ in range(3):
-            name = world.name()
+            name = harness.name()
             scribe = await runs.agents.start(Scribe, name, hints={"host": runs.id})
             assert await scribe.note(1) == 1
             assert await stops.agents.stop(name)
             with pytest.raises(AgentNotFound):
                 await scribe.note("to the dead")
-    assert not await world.hosts[0].agents.stop(world.name())
+    assert not await harness.hosts[0].agents.stop(harness.name())
 
 
 async def test_a_host_that_has_not_heard_of_an_agent_yet_asks_the_group_before_it_says_no(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The agent is passivated on b, whose replica of the group lacks it until b has asked."""
 
-    a, b, _ = world.hosts
-    name, group = world.name(), b.runtime.group
+    a, b, _ = harness.hosts
+    name, group = harness.name(), b.runtime.group
     directory = b.runtime.agents.parts.directory
     await a.agents.start(Scribe, name, hints={"host": "b"})
     assert name not in b.runtime.agents.here

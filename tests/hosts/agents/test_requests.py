@@ -15,28 +15,28 @@ from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Keeper, Scribe, Shop
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def start(world: AgentCluster, cls: Any, at: str) -> Any:
+async def start(harness: AgentCluster, cls: Any, at: str) -> Any:
     """A proxy on the first host of a new agent on host `at`."""
-    name = world.name()
-    await world.hosts[0].agents.start(cls, name, hints={"host": at})
-    return world.hosts[0].agents.get(name)
+    name = harness.name()
+    await harness.hosts[0].agents.start(cls, name, hints={"host": at})
+    return harness.hosts[0].agents.get(name)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 async def test_a_repeated_request_gets_the_first_answer_on_every_host(
-    world: AgentCluster, at: str
+    harness: AgentCluster, at: str
 ) -> None:
-    shop = await start(world, Shop, at)
+    shop = await start(harness, Shop, at)
     assert await shop.options(request_id="order-7").sell(3) == 3
     assert await shop.sell(1) == 4
-    for host in world.hosts:
+    for host in harness.hosts:
         again = host.agents.get(shop.name).options(request_id="order-7")
         assert await again.sell(3) == 3
     for to in "cab":
-        await world.hosts[0].agents.move(shop.name, to)
+        await harness.hosts[0].agents.move(shop.name, to)
         assert await shop.options(request_id="order-7").sell(3) == 3
     assert await shop.options(request_id="order-8").sell(1) == 5
     assert (await shop.report())["sold"] == 5
@@ -44,36 +44,36 @@ async def test_a_repeated_request_gets_the_first_answer_on_every_host(
         await shop.options(request_id="order-7").look()
 
 
-async def test_requests_that_wait_together_are_one(world: AgentCluster) -> None:
-    shop = await start(world, Shop, "b")
+async def test_requests_that_wait_together_are_one(harness: AgentCluster) -> None:
+    shop = await start(harness, Shop, "b")
     asks = [
         host.agents.get(shop.name).options(request_id="once").ask.sell()
-        for host in world.hosts
+        for host in harness.hosts
         for _ in range(5)
     ]
     assert [await ask for ask in asks] == [1] * len(asks)
 
 
-async def test_a_request_that_raised_left_nothing_and_runs_again(world: AgentCluster) -> None:
-    scribe = await start(world, Scribe, "b")
+async def test_a_request_that_raised_left_nothing_and_runs_again(harness: AgentCluster) -> None:
+    scribe = await start(harness, Scribe, "b")
     for _ in range(2):
         with pytest.raises(AgentError, match="LookupError"):
             await scribe.options(request_id="r").raise_error("which page?")
     assert await scribe.options(request_id="r").note("fine") == 1
 
 
-async def test_an_agent_without_a_name_remembers_in_memory(world: AgentCluster) -> None:
-    scribe = await world.hosts[0].agents.spawn(Scribe)
-    for host in world.hosts:
+async def test_an_agent_without_a_name_remembers_in_memory(harness: AgentCluster) -> None:
+    scribe = await harness.hosts[0].agents.spawn(Scribe)
+    for host in harness.hosts:
         note = host.agents.get(scribe.name).options(request_id="r").note
         assert await note("once") == 1
 
 
 async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    shop = await start(world, Shop, "b")
-    calls = world.hosts[0].runtime.agents.parts.calls
+    shop = await start(harness, Shop, "b")
+    calls = harness.hosts[0].runtime.agents.parts.calls
     for number in range(1, 6):
         asked = shop.options(retry=Retry(5, delay=0.01)).ask.sell()
         await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
@@ -89,9 +89,9 @@ async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(
 
 
 async def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shop = await start(world, Shop, "b")
+    shop = await start(harness, Shop, "b")
 
     def speaks(_: AgentHosts, host: str) -> int:
         return 1 if host == "b" else 2

@@ -14,15 +14,15 @@ ROUNDS = 6
 """Each test starts at a different host, so that the leader and the followers take every role."""
 
 
-def turns(world: AgentCluster) -> list[tuple[Host, Host, Host]]:
+def turns(harness: AgentCluster) -> list[tuple[Host, Host, Host]]:
     """(acting host, observing host, third host), with each host in each role."""
-    a, b, c = world.hosts
+    a, b, c = harness.hosts
     return [(a, b, c), (b, c, a), (c, a, b), (a, c, b), (b, a, c), (c, b, a)][:ROUNDS]
 
 
-def test_a_start_a_move_and_an_end_are_seen(world: AgentCluster) -> None:
+def test_a_start_a_move_and_an_end_are_seen(harness: AgentCluster) -> None:
     async def scenario(acts: Host, looks: Host, third: Host) -> None:
-        name = world.name("seen")
+        name = harness.name("seen")
         await acts.agents.start(Scribe, name, hints={"host": acts.id})
         assert (await looks.agents.whereis(name)).host == acts.id
         assert [one.name for one in await third.agents.list(name)] == [name]
@@ -50,30 +50,32 @@ def test_a_start_a_move_and_an_end_are_seen(world: AgentCluster) -> None:
         assert await third.agents.stop_matching(name) == 1
         assert await acts.agents.list(name) == []
 
-    for acts, looks, third in turns(world):
-        world.run(scenario(acts, looks, third))
+    for acts, looks, third in turns(harness):
+        harness.run(scenario(acts, looks, third))
 
 
-def test_a_class_just_registered_can_be_started_from_every_host(world: AgentCluster) -> None:
+def test_a_class_just_registered_can_be_started_from_every_host(harness: AgentCluster) -> None:
     async def scenario(number: int, has_it: Host, starts: Host) -> None:
         kind = f"late.{number}"
         has_it.agents.register(type("Late", (Agent,), {"kind": kind}))
         assert await starts.agents.given_now(kind) == kind
         has_it.agents.register(type("Later", (Agent,), {"kind": f"{kind}r"}))
-        await starts.agents.start(f"{kind}r", world.name())
+        await starts.agents.start(f"{kind}r", harness.name())
         mine: Any = type("Own", (Agent,), {"kind": f"{kind}, own"})
         starts.agents.register(mine)
-        await starts.agents.start(mine, world.name())
+        await starts.agents.start(mine, harness.name())
         with pytest.raises(UnknownClass):
-            await starts.agents.start("nobody.has.it", world.name())
+            await starts.agents.start("nobody.has.it", harness.name())
 
-    for number, (has_it, starts, _) in enumerate(turns(world)):
-        world.run(scenario(number, has_it, starts))
+    for number, (has_it, starts, _) in enumerate(turns(harness)):
+        harness.run(scenario(number, has_it, starts))
 
 
-@pytest.mark.runner(fixture="world")
-async def test_a_list_is_there_at_once_and_goes_on_when_it_is_awaited(world: AgentCluster) -> None:
-    a, b, _ = world.hosts
+@pytest.mark.runner(fixture="harness")
+async def test_a_list_is_there_at_once_and_goes_on_when_it_is_awaited(
+    harness: AgentCluster,
+) -> None:
+    a, b, _ = harness.hosts
     names = [f"pages:{number}" for number in range(5)]
     for name in names:
         await a.agents.start(Scribe, name)

@@ -18,18 +18,18 @@ from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Day, Writer
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 PIECES = 10_000
 
 
-async def start(world: AgentCluster, at: str) -> tuple[Any, Any]:
+async def start(harness: AgentCluster, at: str) -> tuple[Any, Any]:
     """(a proxy on the first host, the object) of a new writer on host `at`."""
-    name = world.name()
-    first = world.hosts[0]
+    name = harness.name()
+    first = harness.hosts[0]
     await first.agents.start(Writer, name, hints={"host": at})
     assert await first.agents.get(name).given() == 0
-    there = next(host for host in world.hosts if host.id == at)
+    there = next(host for host in harness.hosts if host.id == at)
     return first.agents.get(name), there.runtime.agents.here[name].agent
 
 
@@ -40,9 +40,9 @@ def is_idle(writer: Any) -> bool:
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("method", ["count", "recite"])
 async def test_every_piece_comes_once_and_what_was_written_is_kept(
-    world: AgentCluster, at: str, method: str
+    harness: AgentCluster, at: str, method: str
 ) -> None:
-    writer, there = await start(world, at)
+    writer, there = await start(harness, at)
     stream = getattr(writer, method)(300)
     assert [piece async for piece in stream] == [{"n": n} for n in range(1, 301)]
     assert stream.cursor == 300
@@ -51,21 +51,21 @@ async def test_every_piece_comes_once_and_what_was_written_is_kept(
     assert [piece async for piece in getattr(writer, method)(0)] == []
 
 
-async def test_pieces_are_what_the_method_says(world: AgentCluster) -> None:
-    first = world.hosts[0].agents
-    name = world.name()
+async def test_pieces_are_what_the_method_says(harness: AgentCluster) -> None:
+    first = harness.hosts[0].agents
+    name = harness.name()
     await first.start(Writer, name, hints={"host": "b"})
     days: Any = first.get(Writer, name).days(2)
     assert [day async for day in days] == [Day(1), Day(2)]
-    assert await drain(world.hosts[2].agents.get(Writer, world.name()).days(2)) == 2
+    assert await drain(harness.hosts[2].agents.get(Writer, harness.name()).days(2)) == 2
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("how", ["break", "forgotten", "closed", "cancelled", "host down"])
 async def test_the_generator_is_closed_when_its_reader_leaves(
-    world: AgentCluster, at: str, how: str
+    harness: AgentCluster, at: str, how: str
 ) -> None:
-    writer, there = await start(world, at)
+    writer, there = await start(harness, at)
     if how == "break":
         async for _ in writer.count(PIECES):
             break
@@ -89,7 +89,7 @@ async def test_the_generator_is_closed_when_its_reader_leaves(
         with pytest.raises(asyncio.CancelledError):
             await reading
     else:
-        for host in world.hosts:
+        for host in harness.hosts:
             host.runtime.agents.parts.terms.on_peer_down("a")
     await until(lambda: there.closed and is_idle(there))
     assert await writer.written() == 0, "it was rolled back"
@@ -101,8 +101,10 @@ async def drain(stream: Any) -> int:
 
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("size", [1, 50_000])
-async def test_a_slow_reader_costs_bounded_memory(world: AgentCluster, at: str, size: int) -> None:
-    writer, there = await start(world, at)
+async def test_a_slow_reader_costs_bounded_memory(
+    harness: AgentCluster, at: str, size: int
+) -> None:
+    writer, there = await start(harness, at)
     read, ahead = 0, []
     async with aclosing(writer.count(1000, "x" * size)) as stream:
         async for _ in stream:
@@ -116,37 +118,37 @@ async def test_a_slow_reader_costs_bounded_memory(world: AgentCluster, at: str, 
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_ten_thousand_pieces_over_a_move(world: AgentCluster, at: str) -> None:
-    writer, _ = await start(world, at)
+async def test_ten_thousand_pieces_over_a_move(harness: AgentCluster, at: str) -> None:
+    writer, _ = await start(harness, at)
     stream = writer.options(request_id="r-1").count(PIECES)
     numbers = [(await anext(stream))["n"] for _ in range(100)]
-    await world.hosts[0].agents.move(writer.name, "c")
-    here = world.hosts[2].runtime.agents.here
+    await harness.hosts[0].agents.move(writer.name, "c")
+    here = harness.hosts[2].runtime.agents.here
     await until(lambda: writer.name in here)
     numbers += [(await anext(stream))["n"] for _ in range(4000)]
     await stream.aclose()  # the connection is lost; another host goes on
-    again = world.hosts[1].agents.get(writer.name).options(request_id="r-1", after=stream.cursor)
+    again = harness.hosts[1].agents.get(writer.name).options(request_id="r-1", after=stream.cursor)
     numbers += [piece["n"] async for piece in again.count(PIECES)]
     assert numbers == list(range(1, PIECES + 1))
     assert await writer.written() == PIECES, "it ran once"
 
 
-async def test_a_stream_with_a_request_id_survives_its_link(world: AgentCluster) -> None:
-    writer, there = await start(world, "b")
+async def test_a_stream_with_a_request_id_survives_its_link(harness: AgentCluster) -> None:
+    writer, there = await start(harness, "b")
     numbers: list[int] = []
     async for piece in writer.options(request_id="r-1").count(1000):
         numbers.append(piece["n"])
         if len(numbers) in (1, 500):
-            world.hosts[0].runtime.agents.parts.calls.on_peer_down("b")
+            harness.hosts[0].runtime.agents.parts.calls.on_peer_down("b")
     assert numbers == list(range(1, 1001))
     assert there.runs == 1
 
 
 async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    writer, _ = await start(world, "b")
-    outbox = world.hosts[1].runtime.agents.parts.outbox
+    writer, _ = await start(harness, "b")
+    outbox = harness.hosts[1].runtime.agents.parts.outbox
     send, batches, refused = outbox._send, itertools.count(), []
 
     def send_some(peer: str, message: dict[str, Any], lane: Any) -> bool:
@@ -161,8 +163,8 @@ async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
     assert refused
 
 
-async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: AgentCluster) -> None:
-    writer, there = await start(world, "b")
+async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(harness: AgentCluster) -> None:
+    writer, there = await start(harness, "b")
     kept = writer.options(request_id="r-1")
     assert await drain(kept.count(10)) == 10
     assert await drain(writer.options(request_id="r-1", after=7).count(10)) == 3
@@ -174,7 +176,7 @@ async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: AgentClu
         await drain(writer.options(request_id="r-3", after=1).count(30))
     assert KEPT_BYTES_MAX < 30 * 100_000
     assert there.runs == 2
-    parts = world.hosts[1].runtime.agents.parts
+    parts = harness.hosts[1].runtime.agents.parts
     parts.streams.sweep()
     (rows,) = [rows for (name, _), rows in parts.streams.kept.items() if name == writer.name]
     for _, pieces in rows.values():
@@ -186,8 +188,8 @@ async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(world: AgentClu
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_the_end_of_a_stream_follows_its_items(world: AgentCluster, at: str) -> None:
-    writer, _ = await start(world, at)
+async def test_the_end_of_a_stream_follows_its_items(harness: AgentCluster, at: str) -> None:
+    writer, _ = await start(harness, at)
     numbers: list[int] = []
     with pytest.raises(AgentError, match="no ink"):
         async for piece in writer.fail_after(5):
@@ -202,15 +204,15 @@ async def test_the_end_of_a_stream_follows_its_items(world: AgentCluster, at: st
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_pieces_and_one_answer_are_not_mixed_up(world: AgentCluster, at: str) -> None:
-    writer, there = await start(world, at)
+async def test_pieces_and_one_answer_are_not_mixed_up(harness: AgentCluster, at: str) -> None:
+    writer, there = await start(harness, at)
     with pytest.raises(UsageError, match="async for"):
         await writer.count(3)
     once = writer.given()
     with pytest.raises(TypeError):
         await drain(once)
     once.close()
-    calls = world.hosts[0].runtime.agents.parts.calls
+    calls = harness.hosts[0].runtime.agents.parts.calls
     stranger = Invocation((calls, writer.name, "given", None), (), {})  # knows no classes
     with pytest.raises(UsageError, match="await"):
         await drain(stranger)
@@ -220,9 +222,9 @@ async def test_pieces_and_one_answer_are_not_mixed_up(world: AgentCluster, at: s
 
 
 async def test_a_host_that_knows_no_streams_is_not_asked_for_one(
-    world: AgentCluster, monkeypatch: pytest.MonkeyPatch
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    writer, there = await start(world, "b")
+    writer, there = await start(harness, "b")
     monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
     with pytest.raises(NotCommitted, match="upgrade"):
         await drain(writer.count(3))

@@ -16,15 +16,15 @@ from tests.hosts.agents.conftest import AgentCluster, settle, until
 from tests.hosts.agents.people import Scribe, Writer
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 METHODS = ["slow", "read_aloud"]
 """An exclusive turn, and a shared one."""
 
 
-async def start(world: AgentCluster) -> Any:
-    a, *_ = world.hosts
-    writer = await a.agents.start(Writer, world.name("writer"), hints={"host": "b"})
+async def start(harness: AgentCluster) -> Any:
+    a, *_ = harness.hosts
+    writer = await a.agents.start(Writer, harness.name("writer"), hints={"host": "b"})
     assert await writer.written() == 0
     return writer
 
@@ -46,12 +46,12 @@ def expected_items(method: str, upto: int) -> list[Any]:
 
 @pytest.mark.parametrize("method", METHODS)
 async def test_a_move_waits_for_a_stream_that_ends_in_time(
-    world: AgentCluster, method: str
+    harness: AgentCluster, method: str
 ) -> None:
-    a, *_ = world.hosts
-    writer = await start(world)
+    a, *_ = harness.hosts
+    writer = await start(harness)
     reading = asyncio.create_task(read(getattr(writer, method)(30, 2.0)))
-    await until(lambda: world.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
     moving = asyncio.create_task(a.agents.move(writer.name, "c", timeout=90))
     if method == "read_aloud":
         await asyncio.sleep(30)  # tidy-ok: in virtual time, amid the stream
@@ -63,12 +63,12 @@ async def test_a_move_waits_for_a_stream_that_ends_in_time(
 
 @pytest.mark.parametrize("method", METHODS)
 async def test_a_stream_that_goes_on_is_ended_for_the_move(
-    world: AgentCluster, method: str
+    harness: AgentCluster, method: str
 ) -> None:
-    a, *_ = world.hosts
-    writer = await start(world)
+    a, *_ = harness.hosts
+    writer = await start(harness)
     reading = asyncio.create_task(read(getattr(writer, method)(1000, 1.0)))
-    await until(lambda: world.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
     began = a.runtime.group.clock.monotonic()
     behind = asyncio.create_task(writer.options(timeout=60).written())
     assert (await a.agents.move(writer.name, "c", timeout=20)).host == "c"
@@ -82,10 +82,10 @@ async def test_a_stream_that_goes_on_is_ended_for_the_move(
 
 
 async def test_ten_thousand_pieces_come_once_while_the_agent_is_to_move(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    a, *_ = world.hosts
-    writer = await start(world)
+    a, *_ = harness.hosts
+    writer = await start(harness)
     stream = writer.count(10_000)
     numbers = [(await anext(stream))["n"]]
     moving = asyncio.create_task(a.agents.move(writer.name, "c", timeout=90))
@@ -95,9 +95,9 @@ async def test_ten_thousand_pieces_come_once_while_the_agent_is_to_move(
     assert await writer.written() == 10_000
 
 
-async def test_unread_items_arrive_before_the_stream_reports_its_end(world: AgentCluster) -> None:
-    a, *_ = world.hosts
-    writer = await start(world)
+async def test_unread_items_arrive_before_the_stream_reports_its_end(harness: AgentCluster) -> None:
+    a, *_ = harness.hosts
+    writer = await start(harness)
     stream = writer.count(1000)
     assert await anext(stream) == {"n": 1}
     await a.agents.move(writer.name, "c", timeout=1)
@@ -109,12 +109,12 @@ async def test_unread_items_arrive_before_the_stream_reports_its_end(world: Agen
 
 @pytest.mark.parametrize("options", [{"request_id": "r-1"}, {"retry": 3}])
 async def test_a_stream_that_can_be_repeated_begins_again_if_nothing_was_read(
-    world: AgentCluster, options: dict[str, Any]
+    harness: AgentCluster, options: dict[str, Any]
 ) -> None:
-    a, *_ = world.hosts
-    writer = await start(world)
+    a, *_ = harness.hosts
+    writer = await start(harness)
     reading = asyncio.create_task(read(writer.options(**options).read_aloud(3, 2.0)))
-    await until(lambda: world.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
     await a.agents.move(writer.name, "c", timeout=1)
     assert await reading == ([f"{n} on c" for n in range(3)], None)
     other = {name: "r-2" if name == "request_id" else value for name, value in options.items()}
@@ -126,11 +126,11 @@ async def test_a_stream_that_can_be_repeated_begins_again_if_nothing_was_read(
     assert error is not None, "another run may say other things"
 
 
-async def test_a_move_that_nobody_asked_for_ends_no_stream(world: AgentCluster) -> None:
-    writer = await start(world)
+async def test_a_move_that_nobody_asked_for_ends_no_stream(harness: AgentCluster) -> None:
+    writer = await start(harness)
     reading = asyncio.create_task(read(writer.slow(8, 1.0)))
-    await until(lambda: world.hosts[1].runtime.agents.here[writer.name].streams())
-    for host in world.hosts[:2]:  # from elsewhere, and from where it is
+    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
+    for host in harness.hosts[:2]:  # from elsewhere, and from where it is
         move = host.runtime.agents.parts.migration.move
         with pytest.raises(NotCommitted, match="an open stream"):
             await move(writer.name, "c", timeout=2, ends_streams=False)
@@ -144,10 +144,10 @@ async def test_a_host_is_drained_while_its_agents_give_streams(timeout_s: int) -
 
     async with VirtualCluster.local(3, **FAST) as cluster:  # rebalancing has moved no agent yet
         await settle(*cluster.hosts.values())
-        world = AgentCluster(cluster.loop, cluster)
-        a, b, _ = world.hosts
-        writers = [await start(world) for _ in range(AT_ONCE_MOVES + 2)]
-        silent = [world.name("silent") for _ in range(5)]
+        harness = AgentCluster(cluster.loop, cluster)
+        a, b, _ = harness.hosts
+        writers = [await start(harness) for _ in range(AT_ONCE_MOVES + 2)]
+        silent = [harness.name("silent") for _ in range(5)]
         await asyncio.gather(*(a.agents.start(Scribe, one, hints={"host": "b"}) for one in silent))
         reading = [asyncio.create_task(read(one.slow(20, 1.0))) for one in writers]
         await until(lambda: all(b.runtime.agents.here[one.name].streams() for one in writers))
@@ -169,15 +169,15 @@ async def test_a_stream_reaches_an_agent_that_has_just_moved_to_the_reader(size:
 
     async with VirtualCluster.local(size, **FAST) as cluster:
         await settle(*cluster.hosts.values())
-        world = AgentCluster(cluster.loop, cluster)
-        name = (await start(world)).name
-        writers = [host.agents.get(Writer, name).options(timeout=5) for host in world.hosts]
+        harness = AgentCluster(cluster.loop, cluster)
+        name = (await start(harness)).name
+        writers = [host.agents.get(Writer, name).options(timeout=5) for host in harness.hosts]
 
         async def read_until_moved(writer: Any, moving: asyncio.Task[Any]) -> None:
             while not moving.done():
                 assert await read(writer.recite(2)) == ([{"n": 1}, {"n": 2}], None)
 
-        for to in 6 * world.hosts:
+        for to in 6 * harness.hosts:
             moving = asyncio.create_task(to.agents.move(name, to.id))
             await asyncio.gather(moving, *(read_until_moved(one, moving) for one in writers))
 

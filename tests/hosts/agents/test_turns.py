@@ -8,13 +8,13 @@ from quorate.core.errors import AgentError, OutcomeUnknown, Timeout, UsageError
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.people import Impatient, Shop, Starts
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_a_turn_that_raises_leaves_nothing(world: AgentCluster, at: str) -> None:
-    name = world.name()
-    shop = await world.hosts[0].agents.start(Shop, name, hints={"host": at})
+async def test_a_turn_that_raises_leaves_nothing(harness: AgentCluster, at: str) -> None:
+    name = harness.name()
+    shop = await harness.hosts[0].agents.start(Shop, name, hints={"host": at})
     await shop.sell(2)
     await shop.look()
     with pytest.raises(AgentError, match="no more bread"):
@@ -24,25 +24,25 @@ async def test_a_turn_that_raises_leaves_nothing(world: AgentCluster, at: str) -
     assert await shop.sell() == 3
 
 
-async def test_a_shared_turn_writes_nothing(world: AgentCluster) -> None:
-    shop = await world.hosts[0].agents.start(Shop, world.name())
+async def test_a_shared_turn_writes_nothing(harness: AgentCluster) -> None:
+    shop = await harness.hosts[0].agents.start(Shop, harness.name())
     with pytest.raises(UsageError, match="shared"):
         await shop.write_in_a_shared_turn()
     assert (await shop.report())["note"] is None
 
 
-async def test_a_turn_that_never_ends_is_interrupted_and_rolled_back(world: AgentCluster) -> None:
-    agent = await world.hosts[0].agents.start(Impatient, world.name())
+async def test_a_turn_that_never_ends_is_interrupted_and_rolled_back(harness: AgentCluster) -> None:
+    agent = await harness.hosts[0].agents.start(Impatient, harness.name())
     with pytest.raises((Timeout, OutcomeUnknown), match=r"longer than 0\.3 s"):
         await agent.forever()
     assert await agent.note() is None
 
 
 async def test_an_idle_agent_leaves_the_memory_and_the_next_message_brings_it_back(
-    world: AgentCluster,
+    harness: AgentCluster,
 ) -> None:
-    a, _, _ = world.hosts
-    name = world.name()
+    a, _, _ = harness.hosts
+    name = harness.name()
     agent = await a.agents.start(Starts, name, hints={"host": "a"})
     assert await agent.counts() == [1, 1]
     engine = a.runtime.agents
@@ -51,4 +51,4 @@ async def test_an_idle_agent_leaves_the_memory_and_the_next_message_brings_it_ba
     assert await engine.parts.activations.passivate(activation)
     assert name not in engine.here
     assert (await a.agents.whereis(name)).status == "passive"
-    assert await world.hosts[1].agents.get(name).counts() == [1, 2]
+    assert await harness.hosts[1].agents.get(name).counts() == [1, 2]

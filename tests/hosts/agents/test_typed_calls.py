@@ -9,7 +9,7 @@ import quorate
 from quorate.core.errors import AgentError, AgentNotFound, UsageError
 from tests.hosts.agents.conftest import AgentCluster, until
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 class Size(enum.Enum):
@@ -51,24 +51,24 @@ class Barista(quorate.Agent):
 SMALL = Cup(Size.SMALL, {"sugar"})
 
 
-async def here(world: AgentCluster) -> list[quorate.Host]:
+async def here(harness: AgentCluster) -> list[quorate.Host]:
     """All hosts run the class."""
-    for host in world.hosts:
+    for host in harness.hosts:
         host.agents.register(Barista)
     await until(
         lambda: all(
-            len(host.agents.classes().get(Barista.kind, {})) == len(world.hosts)
-            for host in world.hosts
+            len(host.agents.classes().get(Barista.kind, {})) == len(harness.hosts)
+            for host in harness.hosts
         )
     )
-    return list(world.hosts)
+    return list(harness.hosts)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-async def test_arguments_answers_and_state_keep_their_types(world: AgentCluster, at: str) -> None:
-    await here(world)
-    host, name = world.cluster.hosts[at], world.name("bar")
-    await world.hosts[0].agents.start(Barista, name, hints={"host": "a"})
+async def test_arguments_answers_and_state_keep_their_types(harness: AgentCluster, at: str) -> None:
+    await here(harness)
+    host, name = harness.cluster.hosts[at], harness.name("bar")
+    await harness.hosts[0].agents.start(Barista, name, hints={"host": "a"})
     bar = host.agents.get(Barista, name)
     assert await bar.make(SMALL, more=("lemon",)) == Cup(Size.SMALL, {"sugar", "lemon"})
     assert await bar.last() == SMALL
@@ -84,9 +84,9 @@ async def test_arguments_answers_and_state_keep_their_types(world: AgentCluster,
     assert isinstance(caught.value, AgentError) and caught.value.wanted == 2
 
 
-async def test_the_first_message_brings_it_up(world: AgentCluster) -> None:
-    hosts = await here(world)
-    names = [world.name("bar") for _ in hosts]
+async def test_the_first_message_brings_it_up(harness: AgentCluster) -> None:
+    hosts = await here(harness)
+    names = [harness.name("bar") for _ in hosts]
     for host, name in zip(hosts, names, strict=True):
         bar = host.agents.get(Barista, name, meta={"shop": "Bern"})
         bar.tell.make(Cup(Size.LARGE))  # in its order, before it lives
@@ -96,11 +96,11 @@ async def test_the_first_message_brings_it_up(world: AgentCluster) -> None:
         await host.agents.stop(name)
         assert await bar.options(timeout=3).last() is None, "another life"
     with pytest.raises(AgentNotFound):
-        await hosts[0].agents.get(world.name("bar")).last()
+        await hosts[0].agents.get(harness.name("bar")).last()
 
 
-async def test_many_first_messages_start_one_agent(world: AgentCluster) -> None:
-    hosts, name = await here(world), world.name("bar")
+async def test_many_first_messages_start_one_agent(harness: AgentCluster) -> None:
+    hosts, name = await here(harness), harness.name("bar")
     asks = [host.agents.get(Barista, name).ask.make(SMALL) for host in hosts for _ in range(5)]
     assert [await ask for ask in asks] == [SMALL] * 15
     assert {(await host.agents.whereis(name)).epoch for host in hosts} == {

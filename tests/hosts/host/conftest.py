@@ -34,7 +34,7 @@ class HostCluster:
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[HostCluster]:
+def harness() -> Iterator[HostCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(cluster.start(), SCENARIO_S))
@@ -46,9 +46,9 @@ def world() -> Iterator[HostCluster]:
         loop.close()
 
 
-def hosts(world: HostCluster) -> tuple[Host, Host, Host]:
+def hosts(harness: HostCluster) -> tuple[Host, Host, Host]:
     """The three hosts of the shared cluster."""
-    a, b, c = world.cluster.hosts.values()
+    a, b, c = harness.cluster.hosts.values()
     return a, b, c
 
 

@@ -28,11 +28,11 @@ from quorate import (
 )
 from tests.hosts.host.conftest import HostCluster, hosts
 
-pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(fixture="world")]
+pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(fixture="harness")]
 
 
-async def test_a_write_on_one_host_is_read_on_another(world: HostCluster) -> None:
-    a, b, c = hosts(world)
+async def test_a_write_on_one_host_is_read_on_another(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
     receipt = await a.kv.put("users/ann", {"age": 3, "tags": ["x", None, 1.5, b"\0"]}, timeout=2)
     assert (receipt.term > 0, receipt.index > 0, receipt.revision > 0) == (True, True, True)
     assert await b.kv.get("users/ann") == {"age": 3, "tags": ["x", None, 1.5, b"\0"]}
@@ -48,8 +48,8 @@ async def test_a_write_on_one_host_is_read_on_another(world: HostCluster) -> Non
     assert (await a.kv.delete("users/ann")).deleted == 0
 
 
-async def test_compare_and_set_and_namespaces(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+async def test_compare_and_set_and_namespaces(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     mine = a.kv.namespace("mine")
     await mine.cas("k", 1, version=0)
     with pytest.raises(Refused, match="version 1"):
@@ -68,8 +68,8 @@ async def test_compare_and_set_and_namespaces(world: HostCluster) -> None:
     assert (await mine.delete_prefix("many/")).deleted == 5
 
 
-async def test_transactions_choose_a_branch_and_answer_each_operation(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+async def test_transactions_choose_a_branch_and_answer_each_operation(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     await a.kv.put("t/ann", 1)
     done = await b.kv.txn(
         If(version("t/ann") == 1, value("t/ann") == 1, exists("t/ann"), ~exists("t/bob")),
@@ -90,9 +90,9 @@ async def test_transactions_choose_a_branch_and_answer_each_operation(world: Hos
 
 
 async def test_an_answer_that_does_not_fit_says_whether_the_transaction_was_done(
-    world: HostCluster,
+    harness: HostCluster,
 ) -> None:
-    a, *_ = hosts(world)
+    a, *_ = hosts(harness)
     for key in ("big/1", "big/2"):
         await a.kv.put(key, b"x" * 900_000)
     reads = (get("big/1"), get("big/2"))
@@ -105,10 +105,10 @@ async def test_an_answer_that_does_not_fit_says_whether_the_transaction_was_done
 
 
 def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(
-    world: HostCluster,
+    harness: HostCluster,
 ) -> None:
     async def scenario() -> None:
-        a, b, _ = hosts(world)
+        a, b, _ = hosts(harness)
         watch = b.kv.watch("w/", from_revision=None)
         first = await a.kv.put("w/0", 0)
         for n in range(1, 30):
@@ -132,11 +132,11 @@ def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(
             if event.kind == "delete":
                 return
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_names_are_bound_once_and_found_everywhere(world: HostCluster) -> None:
-    a, b, c = hosts(world)
+async def test_names_are_bound_once_and_found_everywhere(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
     bound = await a.registry.register("cart:7", "a", {"kind": "cart"})
     with pytest.raises(NameTaken) as caught:
         await b.registry.register("cart:7", "b")
@@ -167,8 +167,8 @@ async def test_names_are_bound_once_and_found_everywhere(world: HostCluster) -> 
     assert kinds == ["registered", "registered", "updated", "removed", "registered"]
 
 
-async def test_racing_registrations_on_three_hosts_have_one_winner(world: HostCluster) -> None:
-    a, b, c = hosts(world)
+async def test_racing_registrations_on_three_hosts_have_one_winner(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
     for n in range(10):
         answers = await asyncio.gather(
             *(host.registry.register(f"race:{n}", host.id) for host in (a, b, c)),
@@ -180,8 +180,8 @@ async def test_racing_registrations_on_three_hosts_have_one_winner(world: HostCl
         assert {loser.holder.epoch for loser in losers} == {winners[0].epoch}  # type: ignore[attr-defined]
 
 
-async def test_wrong_calls_say_what_is_wrong_and_change_nothing(world: HostCluster) -> None:
-    a, _, _ = hosts(world)
+async def test_wrong_calls_say_what_is_wrong_and_change_nothing(harness: HostCluster) -> None:
+    a, _, _ = hosts(harness)
     await a.ready()
     sent = a.group.submitter.statistics()["submitted_total"]
     with pytest.raises(LimitExceeded, match="448"):
@@ -203,8 +203,8 @@ async def test_wrong_calls_say_what_is_wrong_and_change_nothing(world: HostClust
     assert a.group.submitter.statistics()["submitted_total"] == sent, "nothing left the host"
 
 
-async def test_a_watch_of_forgotten_history_says_so(world: HostCluster) -> None:
-    a, _, _ = hosts(world)
+async def test_a_watch_of_forgotten_history_says_so(harness: HostCluster) -> None:
+    a, _, _ = hosts(harness)
     await a.kv.put("x", 1)
     events = a.machine._events
     oldest, events.oldest_revision = events.oldest_revision, a.machine.revision
@@ -217,9 +217,9 @@ async def test_a_watch_of_forgotten_history_says_so(world: HostCluster) -> None:
         events.oldest_revision = oldest
 
 
-async def test_leadership_is_handed_over_and_the_status_shows_it(world: HostCluster) -> None:
-    a, b, c = hosts(world)
-    leader = await world.cluster.leader()
+async def test_leadership_is_handed_over_and_the_status_shows_it(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
+    leader = await harness.cluster.leader()
     target = next(host for host in (a, b, c) if host is not leader)
     assert await leader.transfer_leadership(target.id) == target.id
     await target.kv.put("after", 1)
@@ -230,8 +230,8 @@ async def test_leadership_is_handed_over_and_the_status_shows_it(world: HostClus
     assert a.statistics()["group"]
 
 
-async def test_cancelled_calls_leave_nothing_behind(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+async def test_cancelled_calls_leave_nothing_behind(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     tasks_before = len(asyncio.all_tasks())
     for _ in range(5):
         calls = [asyncio.ensure_future(a.kv.put(f"c/{n}", n)) for n in range(50)]

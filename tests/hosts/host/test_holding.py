@@ -10,11 +10,11 @@ import quorate
 from quorate import Host, LockLost, Refused, Timeout
 from tests.hosts.host.conftest import HostCluster, changed, hosts
 
-pytestmark = [pytest.mark.sockets, pytest.mark.runner(fixture="world")]
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(fixture="harness")]
 
 
-async def test_a_lock_has_a_growing_token_and_waits_its_turn(world: HostCluster) -> None:
-    a, b, c = hosts(world)
+async def test_a_lock_has_a_growing_token_and_waits_its_turn(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
     tokens: list[int] = []
     inside = 0
 
@@ -33,8 +33,8 @@ async def test_a_lock_has_a_growing_token_and_waits_its_turn(world: HostCluster)
     assert a.machine.lock("rebuild") is None
 
 
-async def test_a_lock_that_is_held_refuses_or_times_out(world: HostCluster) -> None:
-    a, b, c = hosts(world)
+async def test_a_lock_that_is_held_refuses_or_times_out(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
     async with a.lock("busy") as lock:
         assert lock.token > 0 and not lock.lost
         with pytest.raises(Timeout) as caught:
@@ -48,8 +48,8 @@ async def test_a_lock_that_is_held_refuses_or_times_out(world: HostCluster) -> N
         pass
 
 
-async def test_the_body_is_cancelled_when_the_lease_is_taken_away(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+async def test_the_body_is_cancelled_when_the_lease_is_taken_away(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     entered = asyncio.Event()
 
     async def hold() -> None:
@@ -68,8 +68,8 @@ async def test_the_body_is_cancelled_when_the_lease_is_taken_away(world: HostClu
         assert next_one.token > record.token
 
 
-async def test_a_cancelled_holder_releases_at_once(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+async def test_a_cancelled_holder_releases_at_once(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     entered = asyncio.Event()
 
     async def hold() -> None:
@@ -86,9 +86,9 @@ async def test_a_cancelled_holder_releases_at_once(world: HostCluster) -> None:
         pass
 
 
-def test_elections_have_one_leader_with_a_growing_term(world: HostCluster) -> None:
+def test_elections_have_one_leader_with_a_growing_term(harness: HostCluster) -> None:
     async def scenario() -> None:
-        a, b, c = hosts(world)
+        a, b, c = hosts(harness)
         watching = c.election("cron").observe()
         assert (await anext(watching)).term == 0
         async with a.election("cron").campaign("a") as leadership:
@@ -112,11 +112,11 @@ def test_elections_have_one_leader_with_a_growing_term(world: HostCluster) -> No
     def _none() -> quorate.core.machine.records.ElectionRecord:
         return quorate.core.machine.records.ElectionRecord("", 0, b"", 0, b"", ())
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_leases_take_with_them_what_hangs_on_them(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+async def test_leases_take_with_them_what_hangs_on_them(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     lease = await a.leases.grant(5)
     await a.kv.put("alive/a", 1, lease=lease.id)
     await a.registry.register("alive:a", "a", lease=lease)
@@ -129,9 +129,9 @@ async def test_leases_take_with_them_what_hangs_on_them(world: HostCluster) -> N
 
 
 async def test_a_short_lease_is_kept_alive_by_its_holder_and_expires_without_it(
-    world: HostCluster,
+    harness: HostCluster,
 ) -> None:
-    a, b, _ = hosts(world)
+    a, b, _ = hosts(harness)
     lease = await a.leases.grant(0.6)
     granted = a.machine.lease(lease.id)
     lost: list[str] = []

@@ -12,9 +12,9 @@ from tests.hosts.host.conftest import HostCluster, hosts
 pytestmark = pytest.mark.sockets
 
 
-@pytest.mark.runner(fixture="world")
-async def test_pages_say_where_the_next_one_and_the_changes_begin(world: HostCluster) -> None:
-    a, b, c = hosts(world)
+@pytest.mark.runner(fixture="harness")
+async def test_pages_say_where_the_next_one_and_the_changes_begin(harness: HostCluster) -> None:
+    a, b, c = hosts(harness)
     keys = ["page/a", "page/a\0", "page/b".ljust(448, "b"), "page/é"]
     await asyncio.gather(*(a.kv.put(key, 1) for key in (*keys, "page0")))
     first = await b.kv.range("page/", limit=2)
@@ -29,9 +29,9 @@ async def test_pages_say_where_the_next_one_and_the_changes_begin(world: HostClu
         c.kv.watch(after=1, from_revision=1)
 
 
-@pytest.mark.runner(fixture="world")
-async def test_a_list_is_a_coroutine(world: HostCluster) -> None:
-    a, b, _ = hosts(world)
+@pytest.mark.runner(fixture="harness")
+async def test_a_list_is_a_coroutine(harness: HostCluster) -> None:
+    a, b, _ = hosts(harness)
     await a.kv.put("listed", 1)
     pages = await asyncio.gather(
         b.kv.range("listed"),

@@ -76,10 +76,10 @@ def beat(engine: MiniEngine) -> None:
 
 
 def scenario_with_beat(scenario: Callable[[FakeCluster], Awaitable[None]]) -> None:
-    async def with_beat(world: FakeCluster) -> None:
-        for engine in world.engines.values():
+    async def with_beat(harness: FakeCluster) -> None:
+        for engine in harness.engines.values():
             beat(engine)
-        await scenario(world)
+        await scenario(harness)
 
     run_on_fakes(with_beat)
 
@@ -105,33 +105,33 @@ async def hang(agent: Any) -> None:
 # --- agents that fail to activate -----------------------------------------------------------------
 
 
-async def test_a_broken_agent_is_restarted_with_backoff(world: FakeCluster, /) -> None:
-    await world.start(Fragile)
+async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /) -> None:
+    await harness.start(Fragile)
     Fragile.breaks = 3
-    world.a.bring_up("x")
-    await world.pass_time(10)
+    harness.a.bring_up("x")
+    await harness.pass_time(10)
     began = ups()[0][1]
     assert [round(at - began, 1) for _, at, _ in ups()] == [0.0, 0.0, 0.2, 0.6]
-    assert "x" in world.a.here and world.a.problems == []
+    assert "x" in harness.a.here and harness.a.problems == []
 
 
 def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried() -> None:
-    async def scenario(world: FakeCluster) -> None:
-        await world.start(Fragile)
+    async def scenario(harness: FakeCluster) -> None:
+        await harness.start(Fragile)
         Fragile.breaks = 100
-        world.a.bring_up("x")
-        await world.pass_time(50)
+        harness.a.bring_up("x")
+        await harness.pass_time(50)
         assert len(ups()) == 6  # and five restarts
-        record = world.b.group.machine.agent("x")
+        record = harness.b.group.machine.agent("x")
         assert record is not None and record.status == "failed"
-        assert "will not be restarted: ValueError: a leg came off" in world.a.problems[0]
+        assert "will not be restarted: ValueError: a leg came off" in harness.a.problems[0]
         with pytest.raises(StartFailed):
-            world.a.bring_up("x")
+            harness.a.bring_up("x")
         Fragile.breaks = 0
-        await world.a.parts.restarts.retry("x")
-        world.a.bring_up("x")
-        await world.settle()
-        assert "x" in world.a.here and world.a.here["x"].brought_up.done()
+        await harness.a.parts.restarts.retry("x")
+        harness.a.bring_up("x")
+        await harness.settle()
+        assert "x" in harness.a.here and harness.a.here["x"].brought_up.done()
 
     scenario_with_beat(scenario)
 
@@ -146,101 +146,101 @@ def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried() -> None:
     ],
 )
 async def test_the_error_decides_whether_it_counts(
-    world: FakeCluster, /, error: Exception, starts: int, status: str
+    harness: FakeCluster, /, error: Exception, starts: int, status: str
 ) -> None:
-    await world.start(Fragile)
+    await harness.start(Fragile)
     world_errors.extend([error] * 12)
-    world.a.bring_up("x")
-    await world.pass_time(200)
-    record = world.a.group.machine.agent("x")
+    harness.a.bring_up("x")
+    await harness.pass_time(200)
+    record = harness.a.group.machine.agent("x")
     assert record is not None and (len(ups()), record.status) == (starts, status)
 
 
-async def test_messages_wait_while_their_agent_restarts(world: FakeCluster, /) -> None:
-    await world.start(Fragile)
+async def test_messages_wait_while_their_agent_restarts(harness: FakeCluster, /) -> None:
+    await harness.start(Fragile)
     Fragile.breaks = 2
-    world.a.bring_up("x")
-    await world.pass_time(0.1)
+    harness.a.bring_up("x")
+    await harness.pass_time(0.1)
     with pytest.raises(Fenced, match="a leg came off"):
-        world.a.bring_up("x")
-    await world.pass_time(5)
-    assert world.a.bring_up("x") is world.a.here["x"]
+        harness.a.bring_up("x")
+    await harness.pass_time(5)
+    assert harness.a.bring_up("x") is harness.a.here["x"]
 
 
 # --- agents that hang -----------------------------------------------------------------------------
 
 
 def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing() -> None:
-    async def scenario(world: FakeCluster) -> None:
-        record = await world.start(Fragile)
-        former = world.a.bring_up("x")
+    async def scenario(harness: FakeCluster) -> None:
+        record = await harness.start(Fragile)
+        former = harness.a.bring_up("x")
         former.post(hang, label="hang")
-        await world.pass_time(20)
-        assert world.a.here["x"] is not former and not former.alive
-        bound = world.b.group.machine.agent("x")
+        await harness.pass_time(20)
+        assert harness.a.here["x"] is not former and not former.alive
+        bound = harness.b.group.machine.agent("x")
         assert bound is not None and bound.epoch > record.epoch and bound.host == "a"
         assert [epoch for _, _, epoch in ups()] == [record.epoch, bound.epoch]
-        await world.pass_time(60)
-        assert ("hung", record.epoch) in log and world.value("x", "late") is None
-        (problem,) = world.a.problems
+        await harness.pass_time(60)
+        assert ("hung", record.epoch) in log and harness.value("x", "late") is None
+        (problem,) = harness.a.problems
         assert "agent 'x': unresponsive: a turn has run for" in problem
 
     scenario_with_beat(scenario)
 
 
-async def test_a_mailbox_that_does_not_move_is_found(world: FakeCluster, /) -> None:
-    await world.start(Fragile)
-    former = world.a.bring_up("x")
-    await world.settle()
+async def test_a_mailbox_that_does_not_move_is_found(harness: FakeCluster, /) -> None:
+    await harness.start(Fragile)
+    former = harness.a.bring_up("x")
+    await harness.settle()
     assert former._pump is not None
     former._pump.cancel()  # a mistake of ours: nobody takes the messages
     waiting = former.post(hang, label="work")
-    await world.pass_time(20)
-    assert world.a.here["x"] is not former and waiting.ended
-    assert "messages are waiting, but no turn starts" in world.a.problems[0]
+    await harness.pass_time(20)
+    assert harness.a.here["x"] is not former and waiting.ended
+    assert "messages are waiting, but no turn starts" in harness.a.problems[0]
 
 
 @pytest.mark.runner(run=run_on_fakes)
-async def test_a_paused_host_blames_nobody(world: FakeCluster, /) -> None:
-    await world.start(Fragile)
-    former = world.a.bring_up("x")
+async def test_a_paused_host_blames_nobody(harness: FakeCluster, /) -> None:
+    await harness.start(Fragile)
+    former = harness.a.bring_up("x")
     former.post(hang, label="hang")
-    await world.settle()
-    supervisor: HealthMonitor = world.a.parts.supervisor
+    await harness.settle()
+    supervisor: HealthMonitor = harness.a.parts.supervisor
     for _ in range(100):  # every tick is late: this host gets no CPU time
-        supervisor.on_beat(world.a.now())
+        supervisor.on_beat(harness.a.now())
         supervisor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]
-        await world.pass_time(0.1)
-    assert world.a.here["x"] is former and world.a.problems == []
+        await harness.pass_time(0.1)
+    assert harness.a.here["x"] is former and harness.a.problems == []
 
 
 # --- agents that grow -----------------------------------------------------------------------------
 
 
 async def test_an_agent_that_uses_too_much_memory_is_asked_to_clean_up(
-    world: FakeCluster, /
+    harness: FakeCluster, /
 ) -> None:
-    await world.start(Fragile)
-    world.a.bring_up("x")
-    await world.pass_time(5)
+    await harness.start(Fragile)
+    harness.a.bring_up("x")
+    await harness.pass_time(5)
     assert not [one for one in log if one[0] == "clean_up"]
-    world.a.used_bytes["x"] = 1024 * 1024
-    await world.pass_time(5)
+    harness.a.used_bytes["x"] = 1024 * 1024
+    await harness.pass_time(5)
     assert len([one for one in log if one[0] == "clean_up"]) == 1
-    assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == ["high_memory"]
-    world.a.used_bytes["x"] = 1000
-    await world.pass_time(5)
-    assert world.a.parts.supervisor.of(world.a.here["x"])["findings"] == []
+    assert harness.a.parts.supervisor.of(harness.a.here["x"])["findings"] == ["high_memory"]
+    harness.a.used_bytes["x"] = 1000
+    await harness.pass_time(5)
+    assert harness.a.parts.supervisor.of(harness.a.here["x"])["findings"] == []
 
 
-async def test_the_memory_that_an_object_references_is_counted(world: FakeCluster, /) -> None:
-    await world.start(Fragile)
-    agent: Any = world.a.bring_up("x").agent
-    await world.settle()
+async def test_the_memory_that_an_object_references_is_counted(harness: FakeCluster, /) -> None:
+    await harness.start(Fragile)
+    agent: Any = harness.a.bring_up("x").agent
+    await harness.settle()
     agent.leak = [b"x" * 10_000 for _ in range(200)]
-    await world.pass_time(15)
+    await harness.pass_time(15)
     assert [one for one in log if one[0] == "clean_up"]
-    assert world.a.parts.supervisor.of(world.a.here["x"])["used_bytes"] > 1_900_000
+    assert harness.a.parts.supervisor.of(harness.a.here["x"])["used_bytes"] > 1_900_000
 
 
 # --- injected bugs --------------------------------------------------------------------------------

@@ -90,17 +90,17 @@ def run_on_fakes(
 
     async def tell() -> None:
         async with MiniGroup("abc") as mini:
-            world = OwnershipCluster(mini, ownership)
-            await world.join()
+            harness = OwnershipCluster(mini, ownership)
+            await harness.join()
             try:
                 async with asyncio.timeout(SCENARIO_S):
-                    await scenario(world)
+                    await scenario(harness)
             except TimeoutError as error:
                 if isinstance(error, QuorateError):
                     raise
                 raise AssertionError("the story waits for ever") from error
             finally:
-                await world.stop()
+                await harness.stop()
 
     run_virtual(tell())
 

@@ -31,11 +31,11 @@ def proxy(name: str) -> AgentProxy:
     return AgentProxy(none, name, None)
 
 
-async def test_every_kind_of_owner_by_its_name_in_the_group(world: OwnershipCluster, /) -> None:
-    ownership, until = world.ownership(), world.a.now() + 5
-    await world.start(Plain, "mum")
-    agent = world.a.bring_up("mum").agent
-    lease = await world.a.host.leases.grant(10)
+async def test_every_kind_of_owner_by_its_name_in_the_group(harness: OwnershipCluster, /) -> None:
+    ownership, until = harness.ownership(), harness.a.now() + 5
+    await harness.start(Plain, "mum")
+    agent = harness.a.bring_up("mum").agent
+    lease = await harness.a.host.leases.grant(10)
     assert await ownership.owners_of(None, until) == ()
     assert await ownership.owners_of("mum", until) == ("agent:mum",)
     assert await ownership.owners_of(proxy("mum"), until) == ("agent:mum",)
@@ -48,50 +48,50 @@ async def test_every_kind_of_owner_by_its_name_in_the_group(world: OwnershipClus
 
 
 def test_a_session_owns_from_its_first_agent_until_it_is_closed() -> None:
-    async def scenario(world: OwnershipCluster) -> None:
+    async def scenario(harness: OwnershipCluster) -> None:
         async with session() as tab:
-            one = await world.owned(Plain, "cart", tab)
-            two = await world.owned(Plain, "chat", tab)
+            one = await harness.owned(Plain, "cart", tab)
+            two = await harness.owned(Plain, "chat", tab)
             assert one.owners == two.owners and len(one.owners) == 1
-            await world.pass_time(10 * OWNER_LEASE_S)
-            assert world.lives("cart", "c") and world.lives("chat", "c")
-        await world.settle()
-        assert not world.lives("cart") and not world.lives("chat", "c")
+            await harness.pass_time(10 * OWNER_LEASE_S)
+            assert harness.lives("cart", "c") and harness.lives("chat", "c")
+        await harness.settle()
+        assert not harness.lives("cart") and not harness.lives("chat", "c")
         with pytest.raises(OwnerDead, match="session has ended"):
-            await world.owned(Plain, "cart", tab)
-        assert world.ownership().statistics()["owners"]["owners"] == 0
+            await harness.owned(Plain, "cart", tab)
+        assert harness.ownership().statistics()["owners"]["owners"] == 0
 
     run_on_fakes(scenario)
 
 
 async def test_closing_one_of_two_sessions_does_not_end_what_both_own(
-    world: OwnershipCluster, /
+    harness: OwnershipCluster, /
 ) -> None:
     one, two = session(), session()
-    await world.owned(Plain, "chat", one)
-    await world.owned(Plain, "chat", two, "b", policy="use_existing")
+    await harness.owned(Plain, "chat", one)
+    await harness.owned(Plain, "chat", two, "b", policy="use_existing")
     await one.close()
-    await world.settle()
-    assert world.lives("chat")
+    await harness.settle()
+    assert harness.lives("chat")
     await two.close()
-    await world.settle()
-    assert not world.lives("chat")
+    await harness.settle()
+    assert not harness.lives("chat")
 
 
 async def test_the_death_of_a_sessions_process_ends_what_it_owns_within_the_bound(
-    world: OwnershipCluster, /
+    harness: OwnershipCluster, /
 ) -> None:
-    await world.owned(Plain, "cart", session(), "c")
-    monitor = world.ownership("b").watch_exit("cart")
-    world.mini.cut("c")
-    await world.pass_time(BOUND_S)
-    assert not world.lives("cart", "b")
+    await harness.owned(Plain, "cart", session(), "c")
+    monitor = harness.ownership("b").watch_exit("cart")
+    harness.mini.cut("c")
+    await harness.pass_time(BOUND_S)
+    assert not harness.lives("cart", "b")
     reason = await monitor
     assert reason.startswith("owner lease:") and reason.endswith("ended")
 
 
 async def test_the_end_of_a_task_ends_what_it_owns_at_once_and_says_how_it_ended(
-    world: OwnershipCluster, /
+    harness: OwnershipCluster, /
 ) -> None:
     go = asyncio.Event()
 
@@ -100,142 +100,142 @@ async def test_the_end_of_a_task_ends_what_it_owns_at_once_and_says_how_it_ended
         raise ValueError("no more paper")
 
     task = begin(job(), "printer")
-    await world.owned(Plain, "page", task)
-    monitor = world.ownership().watch_exit("page")
+    await harness.owned(Plain, "page", task)
+    monitor = harness.ownership().watch_exit("page")
     go.set()
     await asyncio.wait([task])
     assert isinstance(task.exception(), ValueError)
-    await world.settle()
-    assert not world.lives("page")
+    await harness.settle()
+    assert not harness.lives("page")
     assert await monitor == ("owner task 'printer' of host 'a' (ValueError: no more paper) ended")
 
 
 async def test_hosts_that_run_the_agent_know_what_stands_behind_a_lease(
-    world: OwnershipCluster, /
+    harness: OwnershipCluster, /
 ) -> None:
     go = asyncio.Event()
     task = begin(go.wait(), "printer")
-    owners = await world.ownership("a").owners_of(task, world.a.now() + 5)
-    await world.start(Plain, "page", "b", owners=owners)
+    owners = await harness.ownership("a").owners_of(task, harness.a.now() + 5)
+    await harness.start(Plain, "page", "b", owners=owners)
     go.set()
-    monitor = world.ownership("b").watch_exit("page")
+    monitor = harness.ownership("b").watch_exit("page")
     assert await monitor == "owner task 'printer' of host 'a' ended"
 
 
-async def test_a_task_that_has_ended_owns_nothing(world: OwnershipCluster, /) -> None:
+async def test_a_task_that_has_ended_owns_nothing(harness: OwnershipCluster, /) -> None:
     task = begin(asyncio.sleep(0))
     await asyncio.wait([task])
     with pytest.raises(OwnerDead, match="task 'job' has ended"):
-        await world.owned(Plain, "page", task)
-    assert not world.lives("page")
+        await harness.owned(Plain, "page", task)
+    assert not harness.lives("page")
 
 
 def test_an_owner_that_dies_while_the_agent_is_being_started() -> None:
     """At each moment: the start is refused, or what was started dies. Never an orphan."""
 
-    async def scenario(world: OwnershipCluster) -> None:
+    async def scenario(harness: OwnershipCluster) -> None:
         refused = started = 0
         for step in range(40):
             go = asyncio.Event()
             task = begin(go.wait())
             name = f"page{step}"
-            starting = begin(world.owned(Plain, name, task), "starting")
-            world.mini.loop.call_later(step * 0.0003, go.set)
+            starting = begin(harness.owned(Plain, name, task), "starting")
+            harness.mini.loop.call_later(step * 0.0003, go.set)
             (ended,) = await asyncio.gather(starting, return_exceptions=True)
-            await world.pass_time(0.2)
-            assert not world.lives(name), step
+            await harness.pass_time(0.2)
+            assert not harness.lives(name), step
             refused += isinstance(ended, OwnerDead)
             started += not isinstance(ended, BaseException)
         assert refused + started == 40 and refused > 5 and started > 5
-        assert world.a.group.machine.agents_count() == 0
-        assert world.ownership().statistics()["owners"]["owners"] == 0
+        assert harness.a.group.machine.agents_count() == 0
+        assert harness.ownership().statistics()["owners"]["owners"] == 0
 
     run_on_fakes(scenario)
 
 
 async def test_a_task_of_a_host_that_hears_nothing_still_ends_its_agents(
-    world: OwnershipCluster, /
+    harness: OwnershipCluster, /
 ) -> None:
     """No host can release the lease, so it expires."""
 
     go = asyncio.Event()
     task = begin(go.wait())
-    await world.owned(Plain, "page", task, "c")
-    world.mini.cut("c")
+    await harness.owned(Plain, "page", task, "c")
+    harness.mini.cut("c")
     go.set()
-    await world.pass_time(BOUND_S)
-    assert not world.lives("page", "a")
-    world.mini.heal("c")
+    await harness.pass_time(BOUND_S)
+    assert not harness.lives("page", "a")
+    harness.mini.heal("c")
 
 
 async def test_a_host_that_leaves_in_good_order_takes_what_its_sessions_own_with_it(
-    world: OwnershipCluster, /
+    harness: OwnershipCluster, /
 ) -> None:
-    await world.owned(Plain, "cart", session(), "c")
-    await world.ownership("c").leave(1.0)
-    await world.settle()
-    assert not world.lives("cart")
+    await harness.owned(Plain, "cart", session(), "c")
+    await harness.ownership("c").leave(1.0)
+    await harness.settle()
+    assert not harness.lives("cart")
     with pytest.raises(OwnerDead):
-        await world.owned(Plain, "cart", session(), "c")
+        await harness.owned(Plain, "cart", session(), "c")
 
 
-async def test_a_lost_session_lease_is_granted_again(world: OwnershipCluster, /) -> None:
+async def test_a_lost_session_lease_is_granted_again(harness: OwnershipCluster, /) -> None:
     tab = session()
-    before = await world.owned(Plain, "cart", tab, "c")
-    world.mini.cut("c")
-    await world.pass_time(BOUND_S)
-    world.mini.heal("c")
-    await world.settle()
-    after = await world.owned(Plain, "cart", tab, "c")
-    assert before.owners != after.owners and world.lives("cart")
+    before = await harness.owned(Plain, "cart", tab, "c")
+    harness.mini.cut("c")
+    await harness.pass_time(BOUND_S)
+    harness.mini.heal("c")
+    await harness.settle()
+    after = await harness.owned(Plain, "cart", tab, "c")
+    assert before.owners != after.owners and harness.lives("cart")
     await tab.close()
-    await world.settle()
-    assert not world.lives("cart")
+    await harness.settle()
+    assert not harness.lives("cart")
 
 
-async def test_orphans_go_by_their_policy(world: OwnershipCluster, /) -> None:
-    await world.start(Plain, "grandma")
+async def test_orphans_go_by_their_policy(harness: OwnershipCluster, /) -> None:
+    await harness.start(Plain, "grandma")
     tab = session()
-    mum = await world.ownership().owners_of([tab, "grandma"], world.a.now() + 5)
-    await world.start(Plain, "mum", owners=mum)
-    await world.owned(Plain, "stays", "mum", orphan="continue")
-    await world.owned(Plain, "goes", "mum", orphan="stop")
-    await world.owned(Plain, "adopted", "mum", orphan="adopt")
-    await world.a.bindings.stop("mum", reason="tired")
-    await world.settle()
-    assert [name for name in ("stays", "goes", "adopted") if world.lives(name)] == [
+    mum = await harness.ownership().owners_of([tab, "grandma"], harness.a.now() + 5)
+    await harness.start(Plain, "mum", owners=mum)
+    await harness.owned(Plain, "stays", "mum", orphan="continue")
+    await harness.owned(Plain, "goes", "mum", orphan="stop")
+    await harness.owned(Plain, "adopted", "mum", orphan="adopt")
+    await harness.a.bindings.stop("mum", reason="tired")
+    await harness.settle()
+    assert [name for name in ("stays", "goes", "adopted") if harness.lives(name)] == [
         "stays",
         "adopted",
     ]
-    record = world.a.group.machine.agent("adopted")
+    record = harness.a.group.machine.agent("adopted")
     assert record is not None and set(record.owners) == set(mum)
-    await world.a.bindings.stop("grandma")
+    await harness.a.bindings.stop("grandma")
     await tab.close()
-    await world.settle()
-    assert world.lives("stays") and not world.lives("adopted")
+    await harness.settle()
+    assert harness.lives("stays") and not harness.lives("adopted")
 
 
-async def test_bad_input(world: OwnershipCluster, /) -> None:
-    until = world.a.now() + 5
+async def test_bad_input(harness: OwnershipCluster, /) -> None:
+    until = harness.a.now() + 5
     for bad in (0, True, 7.5, object(), "", "~a/1", proxy("~a/1"), b"x", ["mum", 7.5]):
         with pytest.raises(UsageError):
-            await world.ownership().owners_of(bad, until)
+            await harness.ownership().owners_of(bad, until)
     with pytest.raises(LimitExceeded):
-        await world.ownership().owners_of([f"o{n}" for n in range(17)], until)
-    lease = await world.a.host.leases.grant(10)
+        await harness.ownership().owners_of([f"o{n}" for n in range(17)], until)
+    lease = await harness.a.host.leases.grant(10)
     await lease.revoke()
-    await world.settle()
+    await harness.settle()
     with pytest.raises(OwnerDead):
-        await world.owned(Plain, "x", lease)
+        await harness.owned(Plain, "x", lease)
     with pytest.raises(OwnerDead):
-        await world.owned(Plain, "x", "nobody")
+        await harness.owned(Plain, "x", "nobody")
 
     async def owned_by_its_own_task(agent: Any) -> None:
         with pytest.raises(UsageError, match="owner=self"):
-            await world.ownership().owners_of(asyncio.current_task(), until)
+            await harness.ownership().owners_of(asyncio.current_task(), until)
 
-    await world.start(Plain, "mum")
-    await world.turn("mum", owned_by_its_own_task)
+    await harness.start(Plain, "mum")
+    await harness.turn("mum", owned_by_its_own_task)
 
 
 def test_reasons_in_words() -> None:

@@ -31,7 +31,7 @@ IDLE = LoadSample(0.0, 0.0, 0.2, 8000.0, 100.0, 4)
 class Site:
     """One host, with its list of agent hosts and its placement components."""
 
-    def __init__(self, world: PlacementCluster, host: MiniHost) -> None:
+    def __init__(self, harness: PlacementCluster, host: MiniHost) -> None:
         self.host = host
         self.id = host.name
         self.group = host.group
@@ -41,22 +41,22 @@ class Site:
         self.lease = 0
         self.row: HostRow | None = None
         self.moved: list[tuple[str, str]] = []
-        loop: Any = world.mini.loop
+        loop: Any = harness.mini.loop
         me: Any = SimpleNamespace(
             host_id=self.id,
             group=host.group,
             loop=loop,
-            send=lambda peer, message, lane: world.send(self.id, peer, message),
-            is_up=lambda peer: not (host.cut or world.mini.hosts[peer].cut),
+            send=lambda peer, message, lane: harness.send(self.id, peer, message),
+            is_up=lambda peer: not (host.cut or harness.mini.hosts[peer].cut),
             rtt_s=lambda peer: 0.0,
-            members=lambda: tuple(world.mini.hosts),
+            members=lambda: tuple(harness.mini.hosts),
         )
         self.placement = Placement(
             me,
             self.bindings,
             self.hosts,
             Classes(Base(Agent, AgentProxy)),
-            move=world.move,
+            move=harness.move,
             probe=lambda: self.reading,
         )
 
@@ -236,11 +236,11 @@ def run_on_fakes(
 
     async def tell() -> None:
         async with MiniGroup(hosts) as mini:
-            world = PlacementCluster(mini)
-            world.start()
+            harness = PlacementCluster(mini)
+            harness.start()
             try:
-                await scenario(world)
+                await scenario(harness)
             finally:
-                await world.stop()
+                await harness.stop()
 
     run_virtual(tell())

@@ -21,69 +21,71 @@ pytestmark = pytest.mark.runner(run=run_on_fakes)
 BUSY = IDLE._replace(cpu_machine=0.9, memory=0.6)
 
 
-def load(world: PlacementCluster, of: str, at: str = "a") -> Any:
-    return world.sites[at].placement.meter.load(of)
+def load(harness: PlacementCluster, of: str, at: str = "a") -> Any:
+    return harness.sites[at].placement.meter.load(of)
 
 
-async def test_everybody_hears_of_everybody_within_a_second(world: PlacementCluster, /) -> None:
-    world.sites["b"].reading = BUSY
-    await world.pass_time(6)
-    for at in world.sites:
-        assert load(world, "b", at).cpu == pytest.approx(0.9, abs=0.06)
-        assert load(world, "a", at).cpu < 0.01
-        assert load(world, "c", at).age_s <= 1.01
+async def test_everybody_hears_of_everybody_within_a_second(harness: PlacementCluster, /) -> None:
+    harness.sites["b"].reading = BUSY
+    await harness.pass_time(6)
+    for at in harness.sites:
+        assert load(harness, "b", at).cpu == pytest.approx(0.9, abs=0.06)
+        assert load(harness, "a", at).cpu < 0.01
+        assert load(harness, "c", at).age_s <= 1.01
 
 
-async def test_load_is_reported_to_each_peer_once_a_second(world: PlacementCluster, /) -> None:
-    await world.pass_time(10.5)
-    messages = [message for message in world.said if message["type"] == TYPE]
+async def test_load_is_reported_to_each_peer_once_a_second(harness: PlacementCluster, /) -> None:
+    await harness.pass_time(10.5)
+    messages = [message for message in harness.said if message["type"] == TYPE]
     assert len(messages) == 3 * 2 * 11
     size = len(codec.encode_value(messages[0]))
     assert size < 120, "gossip of the load is small"
 
 
-async def test_one_figure_alone_says_little(world: PlacementCluster, /) -> None:
+async def test_one_figure_alone_says_little(harness: PlacementCluster, /) -> None:
     """A one-second spike does not change placement."""
 
-    await world.pass_time(3.5)
-    world.sites["b"].reading = BUSY
-    await world.pass_time(1)
-    assert 0.3 < load(world, "b").cpu < 0.5
-    world.sites["b"].reading = IDLE
-    await world.pass_time(4)
-    assert load(world, "b").cpu < 0.1
+    await harness.pass_time(3.5)
+    harness.sites["b"].reading = BUSY
+    await harness.pass_time(1)
+    assert 0.3 < load(harness, "b").cpu < 0.5
+    harness.sites["b"].reading = IDLE
+    await harness.pass_time(4)
+    assert load(harness, "b").cpu < 0.1
 
 
 async def test_the_busiest_core_counts_since_a_host_has_only_one(
-    world: PlacementCluster, /
+    harness: PlacementCluster, /
 ) -> None:
-    world.sites["b"].reading = IDLE._replace(cpu_machine=0.25, cpu_process=1.0)
-    await world.pass_time(8)
-    assert load(world, "b").cpu > 0.95
+    harness.sites["b"].reading = IDLE._replace(cpu_machine=0.25, cpu_process=1.0)
+    await harness.pass_time(8)
+    assert load(harness, "b").cpu > 0.95
 
 
-async def test_a_host_that_says_nothing_more_counts_as_unknown(world: PlacementCluster, /) -> None:
-    await world.join()
-    await world.pass_time(2)
-    before = {shown["id"]: shown["weight"] for shown in world.sites["a"].shown()}
-    world.mini.cut("b")
-    await world.pass_time(STALE_S + 1)
-    assert not load(world, "b").known
-    after = {shown["id"]: shown["weight"] for shown in world.sites["a"].shown()}
+async def test_a_host_that_says_nothing_more_counts_as_unknown(
+    harness: PlacementCluster, /
+) -> None:
+    await harness.join()
+    await harness.pass_time(2)
+    before = {shown["id"]: shown["weight"] for shown in harness.sites["a"].shown()}
+    harness.mini.cut("b")
+    await harness.pass_time(STALE_S + 1)
+    assert not load(harness, "b").known
+    after = {shown["id"]: shown["weight"] for shown in harness.sites["a"].shown()}
     assert after["b"] < 0.5 * before["b"] and after["c"] == before["c"]
 
 
 async def test_memory_and_cores_of_the_machine_are_what_there_is_unless_the_host_says_less(
-    world: PlacementCluster, /
+    harness: PlacementCluster, /
 ) -> None:
-    await world.join("a", "b")
-    await world.join("c", capacity={"memory_mb": 100})
-    await world.pass_time(1.2)
-    shown = {one["id"]: one["capacity"] for one in world.sites["a"].shown()}
+    await harness.join("a", "b")
+    await harness.join("c", capacity={"memory_mb": 100})
+    await harness.pass_time(1.2)
+    shown = {one["id"]: one["capacity"] for one in harness.sites["a"].shown()}
     assert shown["b"] == {"memory_mb": 8000, "cpu": 4}
     assert shown["c"] == {"memory_mb": 100, "cpu": 4}
-    await world.begin([f"x{at}" for at in range(6)], resources={"memory_mb": 2500})
-    assert world.numbers() == {"a": 3, "b": 3}
+    await harness.begin([f"x{at}" for at in range(6)], resources={"memory_mb": 2500})
+    assert harness.numbers() == {"a": 3, "b": 3}
 
 
 @pytest.mark.runner(run=run_virtual)
@@ -144,10 +146,10 @@ async def test_a_loop_that_is_late_is_seen_and_soon_forgotten() -> None:
 @pytest.mark.parametrize("value", [None, -1, 0.5, "much", True, 1 << 60])
 @pytest.mark.runner("ab", run=run_on_fakes)
 async def test_malformed_gossip_is_refused(
-    world: PlacementCluster, /, field: str, value: Any
+    harness: PlacementCluster, /, field: str, value: Any
 ) -> None:
-    meter = world.sites["a"].placement.meter
-    message = {**world.sites["b"].placement.meter.message(), field: value}
+    meter = harness.sites["a"].placement.meter
+    message = {**harness.sites["b"].placement.meter.message(), field: value}
     with pytest.raises(ProtocolError):
         meter.on_message("b", message)
 

@@ -117,13 +117,13 @@ class FakeTenancy:
 class MiniEngine:
     """A stub for the engine of one host."""
 
-    def __init__(self, world: FakeCluster, host: MiniHost, reminders: type[Reminders]) -> None:
+    def __init__(self, harness: FakeCluster, host: MiniHost, reminders: type[Reminders]) -> None:
         self.host = host
         self.group = host.group
         self.host_id = host.name
         self.now = host.group.clock.monotonic
         self.problems: list[str] = []
-        loop: Any = world.mini.loop
+        loop: Any = harness.mini.loop
         self.pace = TurnGate(loop, self.now)
         self.mailboxes = LineStatistics()
         self.context = SimpleNamespace(
@@ -361,12 +361,12 @@ def run_on_fakes(
 
     async def tell() -> None:
         async with MiniGroup("abc") as mini:
-            world = FakeCluster(mini, reminders)
-            await world.join()
+            harness = FakeCluster(mini, reminders)
+            await harness.join()
             try:
-                await scenario(world)
+                await scenario(harness)
             finally:
-                await world.stop()
+                await harness.stop()
 
     run_virtual(tell())
 

@@ -41,57 +41,57 @@ def remind(id_: str, **when: Any) -> Any:
 # --- scenarios ------------------------------------------------------------------------------------
 
 
-async def crash_right_after_the_commit(world: FakeCluster) -> None:
+async def crash_right_after_the_commit(harness: FakeCluster) -> None:
     """The host is gone the moment the turn has been committed; another takes over."""
-    await world.start(Counter)
-    await world.turn("x", remind("bill", after=5))
-    world.mini.lead("b")
+    await harness.start(Counter)
+    await harness.turn("x", remind("bill", after=5))
+    harness.mini.lead("b")
 
     def crash(*_: Any) -> None:
-        if world.value("x", "bill", "b"):
-            world.mini.cut("a")
+        if harness.value("x", "bill", "b"):
+            harness.mini.cut("a")
 
-    world.b.listeners.append(crash)
-    await world.pass_time(5.5)
-    assert world.mini.hosts["a"].cut
-    await world.take_over("x", "b")
-    await world.pass_time(30)
-    assert world.value("x", "bill", "b") == 1
-
-
-async def due_while_nobody_ran_it(world: FakeCluster) -> None:
-    await world.start(Counter)
-    await world.turn("x", remind("bill", after=5))
-    world.mini.cut("a")
-    world.mini.lead("b")
-    await world.pass_time(60)
-    await world.take_over("x", "b")
-    await world.pass_time(1)
-    assert world.value("x", "bill", "b") == 1
+    harness.b.listeners.append(crash)
+    await harness.pass_time(5.5)
+    assert harness.mini.hosts["a"].cut
+    await harness.take_over("x", "b")
+    await harness.pass_time(30)
+    assert harness.value("x", "bill", "b") == 1
 
 
-async def the_handler_raises_once(world: FakeCluster) -> None:
-    await world.start(Counter)
+async def due_while_nobody_ran_it(harness: FakeCluster) -> None:
+    await harness.start(Counter)
+    await harness.turn("x", remind("bill", after=5))
+    harness.mini.cut("a")
+    harness.mini.lead("b")
+    await harness.pass_time(60)
+    await harness.take_over("x", "b")
+    await harness.pass_time(1)
+    assert harness.value("x", "bill", "b") == 1
+
+
+async def the_handler_raises_once(harness: FakeCluster) -> None:
+    await harness.start(Counter)
     fails_first.append("not today")
-    await world.turn("x", remind("bill", after=5))
-    await world.pass_time(30)
-    assert world.value("x", "bill") == 1
+    await harness.turn("x", remind("bill", after=5))
+    await harness.pass_time(30)
+    assert harness.value("x", "bill") == 1
 
 
-async def set_by_each_activation(world: FakeCluster) -> None:
-    await world.start(Counter)
+async def set_by_each_activation(harness: FakeCluster) -> None:
+    await harness.start(Counter)
     for _ in range(8):
-        await world.turn("x", remind("tick", every=10))
-        await world.pass_time(5)
-    assert world.value("x", "tick") == 4
+        await harness.turn("x", remind("tick", every=10))
+        await harness.pass_time(5)
+    assert harness.value("x", "tick") == 4
 
 
-async def taken_out_of_memory(world: FakeCluster) -> None:
-    await world.start(Counter)
-    await world.turn("x", remind("bill", after=5))
-    world.a.let_go("x")
-    await world.pass_time(10)
-    assert world.value("x", "bill") == 1
+async def taken_out_of_memory(harness: FakeCluster) -> None:
+    await harness.start(Counter)
+    await harness.turn("x", remind("bill", after=5))
+    harness.a.let_go("x")
+    await harness.pass_time(10)
+    assert harness.value("x", "bill") == 1
 
 
 # --- faults ---------------------------------------------------------------------------------------

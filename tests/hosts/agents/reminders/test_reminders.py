@@ -47,29 +47,29 @@ def remind(id_: str, **when: Any) -> Any:
     return work
 
 
-async def test_a_one_shot_fires_once_and_is_gone(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("bill", after=5, data={"sum": 3}))
-    assert [r.id for r in world.b.group.machine.reminders("x")] == ["bill"]
-    await world.pass_time(4.9)
+async def test_a_one_shot_fires_once_and_is_gone(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
+    await harness.turn("x", remind("bill", after=5, data={"sum": 3}))
+    assert [r.id for r in harness.b.group.machine.reminders("x")] == ["bill"]
+    await harness.pass_time(4.9)
     assert fired == []
-    await world.pass_time(0.2)
-    assert fired == [("a", "bill", {"sum": 3}, 0)] and world.value("x", "bill") == 1
-    await world.pass_time(100)
-    assert len(fired) == 1 and world.a.group.machine.reminders("x") == []
+    await harness.pass_time(0.2)
+    assert fired == [("a", "bill", {"sum": 3}, 0)] and harness.value("x", "bill") == 1
+    await harness.pass_time(100)
+    assert len(fired) == 1 and harness.a.group.machine.reminders("x") == []
 
 
-async def test_a_periodic_one_fires_at_each_period(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("tick", every=10))
+async def test_a_periodic_one_fires_at_each_period(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
+    await harness.turn("x", remind("tick", every=10))
     for n in range(1, 6):
-        await world.pass_time(10)
-        assert world.value("x", "tick") == n
+        await harness.pass_time(10)
+        assert harness.value("x", "tick") == n
     assert {missed for _, _, _, missed in fired} == {0}
 
 
-async def test_a_reminder_is_set_atomically_with_its_turn(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
+async def test_a_reminder_is_set_atomically_with_its_turn(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
 
     async def breaks(agent: Any) -> None:
         await agent.remind("never", after=1)
@@ -77,14 +77,14 @@ async def test_a_reminder_is_set_atomically_with_its_turn(world: FakeCluster, /)
         raise ValueError("no")
 
     with pytest.raises(Exception, match="no"):
-        await world.turn("x", breaks)
-    await world.pass_time(5)
-    assert fired == [] and world.value("x", "half") is None
-    assert world.a.group.machine.reminders("x") == []
+        await harness.turn("x", breaks)
+    await harness.pass_time(5)
+    assert fired == [] and harness.value("x", "half") is None
+    assert harness.a.group.machine.reminders("x") == []
 
 
-async def test_a_turn_sees_what_it_set_and_forgot(world: FakeCluster, /) -> None:
-    record = await world.start(Clerk)
+async def test_a_turn_sees_what_it_set_and_forgot(harness: FakeCluster, /) -> None:
+    record = await harness.start(Clerk)
 
     async def work(agent: Any) -> None:
         await agent.remind("b", after=1, data=[1])
@@ -96,25 +96,25 @@ async def test_a_turn_sees_what_it_set_and_forgot(world: FakeCluster, /) -> None
         await agent.forget("not there")
         assert [r.id for r in agent.reminders()] == ["b"]
 
-    await world.turn("x", work)
-    rows = world.a.group.machine.reminders("x")
+    await harness.turn("x", work)
+    rows = harness.a.group.machine.reminders("x")
     assert [row.id for row in rows] == ["b"]
-    assert world.a.group.machine.agent("x").reminders == 1 and record.reminders == 0  # type: ignore[union-attr]
-    await world.pass_time(20)
+    assert harness.a.group.machine.agent("x").reminders == 1 and record.reminders == 0  # type: ignore[union-attr]
+    await harness.pass_time(20)
     assert fired == [("a", "b", [2], 0)]
 
 
 async def test_setting_it_in_every_activation_does_not_put_it_off_for_ever(
-    world: FakeCluster, /
+    harness: FakeCluster, /
 ) -> None:
-    await world.start(Clerk)
+    await harness.start(Clerk)
     for _ in range(10):
-        await world.turn("x", remind("tick", every=10, data="d"))
-        await world.pass_time(4)
-    assert world.value("x", "tick") == 4
+        await harness.turn("x", remind("tick", every=10, data="d"))
+        await harness.pass_time(4)
+    assert harness.value("x", "tick") == 4
 
 
-async def test_a_handler_may_set_its_own_reminder_again(world: FakeCluster, /) -> None:
+async def test_a_handler_may_set_its_own_reminder_again(harness: FakeCluster, /) -> None:
     class Chain(Agent):
         kind = "chain"
         idle_after_s = None
@@ -124,196 +124,198 @@ async def test_a_handler_may_set_its_own_reminder_again(world: FakeCluster, /) -
             if data < 3:
                 await self.remind(id, after=2, data=data + 1)
 
-    await world.start(Chain)
-    await world.turn("x", remind("step", after=2, data=1))
-    await world.pass_time(30)
+    await harness.start(Chain)
+    await harness.turn("x", remind("step", after=2, data=1))
+    await harness.pass_time(30)
     assert [data for _, _, data, _ in fired] == [1, 2, 3]
-    assert world.a.group.machine.reminders("x") == []
+    assert harness.a.group.machine.reminders("x") == []
 
 
-async def test_a_reminder_activates_a_passive_agent(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("bill", after=5))
-    world.a.let_go("x")
-    assert world.a.here == {}
-    await world.pass_time(6)
-    assert world.value("x", "bill") == 1 and "x" in world.a.here
+async def test_a_reminder_activates_a_passive_agent(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
+    await harness.turn("x", remind("bill", after=5))
+    harness.a.let_go("x")
+    assert harness.a.here == {}
+    await harness.pass_time(6)
+    assert harness.value("x", "bill") == 1 and "x" in harness.a.here
 
 
 async def test_missed_ones_fire_on_recovery_and_say_how_many_there_were(
-    world: FakeCluster, /
+    harness: FakeCluster, /
 ) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("once", after=5))
-    await world.turn("x", remind("tick", every=10))
-    world.mini.cut("a")
-    world.mini.lead("b")
-    await world.pass_time(48)  # due at 5; at 10, 20, 30, 40
-    assert world.value("x", "once") is None
-    await world.take_over("x", "b")
-    await world.pass_time(1)
+    await harness.start(Clerk)
+    await harness.turn("x", remind("once", after=5))
+    await harness.turn("x", remind("tick", every=10))
+    harness.mini.cut("a")
+    harness.mini.lead("b")
+    await harness.pass_time(48)  # due at 5; at 10, 20, 30, 40
+    assert harness.value("x", "once") is None
+    await harness.take_over("x", "b")
+    await harness.pass_time(1)
     assert [one for one in fired if one[0] == "b"] == [
         ("b", "once", None, 0),
         ("b", "tick", None, 3),
     ]
-    await world.pass_time(10)
+    await harness.pass_time(10)
     assert [one for one in fired if one[0] == "b"][-1] == ("b", "tick", None, 0)
-    world.mini.heal("a")
-    await world.pass_time(20)
-    assert world.b.parts.reminders.statistics()["failed_total"] == 0
+    harness.mini.heal("a")
+    await harness.pass_time(20)
+    assert harness.b.parts.reminders.statistics()["failed_total"] == 0
 
 
 async def test_a_reminder_fires_once_though_two_hosts_think_they_own_the_agent(
-    world: FakeCluster, /
+    harness: FakeCluster, /
 ) -> None:
     """The old host has not seen the new binding, considers its lease valid, and also fires. Its
     turn's writes are refused.
     """
 
-    await world.start(Clerk)
-    await world.turn("x", remind("tick", every=10))
-    world.mini.lead("b")
+    await harness.start(Clerk)
+    await harness.turn("x", remind("tick", every=10))
+    harness.mini.lead("b")
     refused: list[str] = []
 
     async def stand_still(name: str) -> None:
         """The old host is slow: its commit arrives after the agent has moved."""
         refused.append(name)
-        await world.pass_time(5)
+        await harness.pass_time(5)
 
-    world.a.before_commit = stand_still
-    await world.pass_time(10)
+    harness.a.before_commit = stand_still
+    await harness.pass_time(10)
     assert fired == [("a", "tick", None, 0)]
-    world.mini.cut("a")  # it hears nothing from now on
-    await world.take_over("x", "b")
-    await world.pass_time(4)
-    assert [host for host, *_ in fired] == ["a", "b"] and world.value("x", "tick", "b") == 1
-    assert world.a.here["x"].turn is not None
-    world.mini.hosts["a"].cut = False  # its commit comes through; it has applied nothing yet
-    await world.pass_time(2)
-    assert world.a.here == {} and refused == ["x"]
-    assert world.value("x", "tick", "b") == 1
-    await world.pass_time(30)
+    harness.mini.cut("a")  # it hears nothing from now on
+    await harness.take_over("x", "b")
+    await harness.pass_time(4)
+    assert [host for host, *_ in fired] == ["a", "b"] and harness.value("x", "tick", "b") == 1
+    assert harness.a.here["x"].turn is not None
+    harness.mini.hosts["a"].cut = False  # its commit comes through; it has applied nothing yet
+    await harness.pass_time(2)
+    assert harness.a.here == {} and refused == ["x"]
+    assert harness.value("x", "tick", "b") == 1
+    await harness.pass_time(30)
     assert [host for host, *_ in fired] == ["a", "b", "b", "b", "b"]
-    assert world.value("x", "tick", "b") == 4
+    assert harness.value("x", "tick", "b") == 4
 
 
-async def test_a_second_turn_for_the_same_firing_is_refused(world: FakeCluster, /) -> None:
+async def test_a_second_turn_for_the_same_firing_is_refused(harness: FakeCluster, /) -> None:
     """Two engines of one host, as after a mistake of ours: the mark names the due time."""
 
-    record = await world.start(Clerk)
-    await world.turn("x", remind("once", after=5))
-    row = world.a.group.machine.reminder("x", "once")
+    record = await harness.start(Clerk)
+    await harness.turn("x", remind("once", after=5))
+    row = harness.a.group.machine.reminder("x", "once")
     assert row is not None
-    await world.pass_time(6)
-    assert world.value("x", "once") == 1
+    await harness.pass_time(6)
+    assert harness.value("x", "once") == 1
     with pytest.raises(Exception, match="already fired"):
-        await world.a.bindings.commit(
+        await harness.a.bindings.commit(
             "x", record.epoch, [], [["reminded", "once", row.due_ms, 0]], timeout=1
         )
 
 
-async def test_a_handler_that_raises_is_rolled_back_and_tried_again(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
+async def test_a_handler_that_raises_is_rolled_back_and_tried_again(
+    harness: FakeCluster, /
+) -> None:
+    await harness.start(Clerk)
     failing.add("bill")
-    await world.turn("x", remind("bill", after=5))
-    world.a.group.rng.random = lambda: 0.0  # no jitter
-    await world.pass_time(5 + 0.5 + 1 + 0.6)  # at 5, 5.5, 6.5
-    assert len(fired) == 3 and world.value("x", "bill") is None
+    await harness.turn("x", remind("bill", after=5))
+    harness.a.group.rng.random = lambda: 0.0  # no jitter
+    await harness.pass_time(5 + 0.5 + 1 + 0.6)  # at 5, 5.5, 6.5
+    assert len(fired) == 3 and harness.value("x", "bill") is None
     failing.clear()
-    await world.pass_time(2)
-    assert len(fired) == 4 and world.value("x", "bill") == 1
-    assert world.a.problems == []
+    await harness.pass_time(2)
+    assert len(fired) == 4 and harness.value("x", "bill") == 1
+    assert harness.a.problems == []
 
 
-async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
+async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
     failing.add("bill")
-    await world.turn("x", remind("bill", after=1))
-    await world.pass_time(120)
+    await harness.turn("x", remind("bill", after=1))
+    await harness.pass_time(120)
     assert len(fired) == RETRY.tries
-    (problem,) = world.a.problems
+    (problem,) = harness.a.problems
     assert "'x': on_reminder for 'bill' failed 8 times" in problem and "does not work" in problem
-    await world.pass_time(1300)
-    assert len(fired) == RETRY.tries and len(world.a.problems) == 1
-    assert not world.a.group.machine.reminders("x")
-    assert len(world.a.group.machine.kv_range(ns=DEAD)) == 1
+    await harness.pass_time(1300)
+    assert len(fired) == RETRY.tries and len(harness.a.problems) == 1
+    assert not harness.a.group.machine.reminders("x")
+    assert len(harness.a.group.machine.kv_range(ns=DEAD)) == 1
 
 
 async def test_a_periodic_one_that_always_fails_goes_on_with_the_next_period(
-    world: FakeCluster, /
+    harness: FakeCluster, /
 ) -> None:
-    await world.start(Clerk)
+    await harness.start(Clerk)
     failing.add("tick")
-    await world.turn("x", remind("tick", every=600))
-    await world.pass_time(600 + 120)
-    assert len(fired) == RETRY.tries and len(world.a.problems) == 1
+    await harness.turn("x", remind("tick", every=600))
+    await harness.pass_time(600 + 120)
+    assert len(fired) == RETRY.tries and len(harness.a.problems) == 1
     failing.clear()
-    await world.pass_time(480 + 1)
-    assert len(fired) == RETRY.tries + 1 and world.value("x", "tick") == 1
+    await harness.pass_time(480 + 1)
+    assert len(fired) == RETRY.tries + 1 and harness.value("x", "tick") == 1
 
 
-async def test_a_cluster_fault_does_not_count_as_a_failed_attempt(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("bill", after=5))
-    world.mini.lead(None)
-    await world.pass_time(120)
-    assert world.value("x", "bill") is None
-    statistics = world.a.parts.reminders.statistics()
+async def test_a_cluster_fault_does_not_count_as_a_failed_attempt(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
+    await harness.turn("x", remind("bill", after=5))
+    harness.mini.lead(None)
+    await harness.pass_time(120)
+    assert harness.value("x", "bill") is None
+    statistics = harness.a.parts.reminders.statistics()
     assert statistics["failed_total"] == 0 and statistics["put_off_total"] > 0
-    world.mini.lead("a")
-    await world.pass_time(10)
-    assert world.value("x", "bill") == 1 and world.a.problems == []
+    harness.mini.lead("a")
+    await harness.pass_time(10)
+    assert harness.value("x", "bill") == 1 and harness.a.problems == []
 
 
-async def test_nothing_fires_while_the_host_may_not_act(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("bill", after=5))
-    world.a.tenancy.believes = False
-    await world.pass_time(60)
+async def test_nothing_fires_while_the_host_may_not_act(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
+    await harness.turn("x", remind("bill", after=5))
+    harness.a.tenancy.believes = False
+    await harness.pass_time(60)
     assert fired == []
-    world.a.tenancy.believes = True
-    world.a.parts.reminders.on_held()
-    await world.settle()
-    assert world.value("x", "bill") == 1
+    harness.a.tenancy.believes = True
+    harness.a.parts.reminders.on_held()
+    await harness.settle()
+    assert harness.value("x", "bill") == 1
 
 
-async def test_a_reminder_ends_with_the_incarnation_of_its_agent(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
-    await world.turn("x", remind("tick", every=10))
-    await world.a.bindings.stop("x")
-    await world.start(Clerk)
-    await world.pass_time(60)
-    assert fired == [] and len(world.a.parts.reminders.schedule) == 0
+async def test_a_reminder_ends_with_the_incarnation_of_its_agent(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
+    await harness.turn("x", remind("tick", every=10))
+    await harness.a.bindings.stop("x")
+    await harness.start(Clerk)
+    await harness.pass_time(60)
+    assert fired == [] and len(harness.a.parts.reminders.schedule) == 0
 
 
-async def test_a_snapshot_in_place_of_entries_loses_none(world: FakeCluster, /) -> None:
+async def test_a_snapshot_in_place_of_entries_loses_none(harness: FakeCluster, /) -> None:
     for n in range(5):
-        await world.start(Clerk, f"x{n}")
-        await world.turn(f"x{n}", remind("tick", every=10))
-    reminders = world.a.parts.reminders
+        await harness.start(Clerk, f"x{n}")
+        await harness.turn(f"x{n}", remind("tick", every=10))
+    reminders = harness.a.parts.reminders
     reminders.schedule.clear()
     reminders.on_snapshot_installed()
-    await world.pass_time(11)
-    assert [world.value(f"x{n}", "tick") for n in range(5)] == [1] * 5
+    await harness.pass_time(11)
+    assert [harness.value(f"x{n}", "tick") for n in range(5)] == [1] * 5
 
 
-async def test_many_due_at_once_are_tried_some_at_a_time(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
+async def test_many_due_at_once_are_tried_some_at_a_time(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
 
     async def many(agent: Agent) -> None:
         for n in range(200):
             await agent.remind(f"r{n}", after=5)
 
-    await world.turn("x", many)
-    await world.start(Clerk, "y")
-    await world.turn("y", many)
-    await world.pass_time(10)
-    done = [world.value(name, f"r{n}") for name in "xy" for n in range(200)]
+    await harness.turn("x", many)
+    await harness.start(Clerk, "y")
+    await harness.turn("y", many)
+    await harness.pass_time(10)
+    done = [harness.value(name, f"r{n}") for name in "xy" for n in range(200)]
     assert done == [1] * 400
 
 
-async def test_bad_input(world: FakeCluster, /) -> None:
-    await world.start(Clerk)
+async def test_bad_input(harness: FakeCluster, /) -> None:
+    await harness.start(Clerk)
 
     async def wrong(agent: Any) -> None:
         for bad in ({"after": -1}, {}, {"every": 0}):
@@ -324,7 +326,7 @@ async def test_bad_input(world: FakeCluster, /) -> None:
         with pytest.raises(LimitExceeded):
             await agent.remind("x", after=1, data="d" * 20_000)
 
-    await world.turn("x", wrong)
+    await harness.turn("x", wrong)
     with pytest.raises(UsageError, match="must be called in a turn"):
-        await world.a.here["x"].agent.remind("x", after=1)
-    assert world.a.group.machine.reminders("x") == []
+        await harness.a.here["x"].agent.remind("x", after=1)
+    assert harness.a.group.machine.reminders("x") == []

@@ -37,106 +37,106 @@ class Clock(Agent):
         state.put("ticks", (state.get("ticks") or 0) + 1)
 
 
-async def clock_of(world: FakeCluster) -> Clock:
-    await world.start(Clock)
-    agent: Any = world.a.bring_up("x").agent
-    await world.settle()
+async def clock_of(harness: FakeCluster) -> Clock:
+    await harness.start(Clock)
+    agent: Any = harness.a.bring_up("x").agent
+    await harness.settle()
     return agent
 
 
-async def test_once_and_every(world: FakeCluster, /) -> None:
-    clock = await clock_of(world)
-    began = world.a.now()
+async def test_once_and_every(harness: FakeCluster, /) -> None:
+    clock = await clock_of(harness)
+    began = harness.a.now()
     clock.timer(clock.tick, after=3)
     every = clock.timer(clock.tick, every=10)
-    await world.pass_time(31)
+    await harness.pass_time(31)
     assert [round(at - began) for at in clock.ticks] == [3, 10, 20, 30]
-    assert world.value("x", "ticks") == 4
+    assert harness.value("x", "ticks") == 4
     every.cancel()
     every.cancel()
-    await world.pass_time(31)
+    await harness.pass_time(31)
     assert len(clock.ticks) == 4
-    assert not world.a.parts.timers.has(world.a.here["x"])
+    assert not harness.a.parts.timers.has(harness.a.here["x"])
 
 
 async def test_timers_that_came_due_during_a_suspension_fire_on_waking(
-    world: FakeCluster, /
+    harness: FakeCluster, /
 ) -> None:
-    clock = await clock_of(world)
+    clock = await clock_of(harness)
     clock.timer(clock.tick, after=60)
     clock.timer(clock.tick, after=90)
-    await world.pass_time(10)
-    world.a.host.clock.slept_s = 70
-    world.a.parts.timers.on_woke()
-    await world.settle()
+    await harness.pass_time(10)
+    harness.a.host.clock.slept_s = 70
+    harness.a.parts.timers.on_woke()
+    await harness.settle()
     assert len(clock.ticks) == 1
-    await world.pass_time(9)
+    await harness.pass_time(9)
     assert len(clock.ticks) == 1
-    await world.pass_time(2)
+    await harness.pass_time(2)
     assert len(clock.ticks) == 2
 
 
-async def test_each_is_a_turn_that_is_rolled_back_when_it_raises(world: FakeCluster, /) -> None:
-    clock = await clock_of(world)
+async def test_each_is_a_turn_that_is_rolled_back_when_it_raises(harness: FakeCluster, /) -> None:
+    clock = await clock_of(harness)
     clock.broken = True
     clock.timer(clock.tick, every=1)
-    await world.pass_time(2.5)
-    assert len(clock.ticks) == 2 and world.value("x", "ticks") is None
-    assert "a timer raised ValueError: a tick went wrong" in world.a.problems[0]
+    await harness.pass_time(2.5)
+    assert len(clock.ticks) == 2 and harness.value("x", "ticks") is None
+    assert "a timer raised ValueError: a tick went wrong" in harness.a.problems[0]
     clock.broken = False
-    await world.pass_time(1)
-    assert world.value("x", "ticks") == 1
+    await harness.pass_time(1)
+    assert harness.value("x", "ticks") == 1
 
 
-async def test_a_timer_that_outlasts_its_period_does_not_pile_up(world: FakeCluster, /) -> None:
-    clock = await clock_of(world)
-    began = world.a.now()
+async def test_a_timer_that_outlasts_its_period_does_not_pile_up(harness: FakeCluster, /) -> None:
+    clock = await clock_of(harness)
+    began = harness.a.now()
     clock.slow_s = 2.5
     clock.timer(clock.tick, every=1)
-    await world.pass_time(10.5)
+    await harness.pass_time(10.5)
     assert [round(at - began, 1) for at in clock.ticks] == [1.0, 4.0, 7.0, 10.0]
-    assert len(world.a.here["x"].queue) == 0
+    assert len(harness.a.here["x"].queue) == 0
 
 
-async def test_a_timer_ends_with_its_activation(world: FakeCluster, /) -> None:
-    clock = await clock_of(world)
+async def test_a_timer_ends_with_its_activation(harness: FakeCluster, /) -> None:
+    clock = await clock_of(harness)
     clock.timer(clock.tick, every=1)
-    activation = world.a.here["x"]
-    assert world.a.parts.timers.has(activation)
-    world.a.let_go("x")
-    await world.pass_time(10)
-    assert clock.ticks == [] and not world.a.parts.timers.has(activation)
+    activation = harness.a.here["x"]
+    assert harness.a.parts.timers.has(activation)
+    harness.a.let_go("x")
+    await harness.pass_time(10)
+    assert clock.ticks == [] and not harness.a.parts.timers.has(activation)
     with pytest.raises(Fenced):
         clock.timer(clock.tick, every=1)
 
 
-async def test_no_turn_begins_while_the_host_may_not_act(world: FakeCluster, /) -> None:
+async def test_no_turn_begins_while_the_host_may_not_act(harness: FakeCluster, /) -> None:
     """A timer of an old epoch does nothing: not when it is due, not when it is set."""
 
-    clock = await clock_of(world)
+    clock = await clock_of(harness)
     clock.timer(clock.tick, every=1)
-    world.a.tenancy.believes = False
-    await world.pass_time(10)
+    harness.a.tenancy.believes = False
+    await harness.pass_time(10)
     assert clock.ticks == []
     with pytest.raises(Fenced):
         clock.timer(clock.tick, every=1)
-    world.a.tenancy.believes = True
-    world.a.here["x"].nudge()
-    await world.pass_time(1.5)
+    harness.a.tenancy.believes = True
+    harness.a.here["x"].nudge()
+    await harness.pass_time(1.5)
     assert len(clock.ticks) == 2  # the delayed one, and then on schedule
 
 
-async def test_a_timer_that_fires_on_an_old_host_is_fenced(world: FakeCluster, /) -> None:
-    clock = await clock_of(world)
+async def test_a_timer_that_fires_on_an_old_host_is_fenced(harness: FakeCluster, /) -> None:
+    clock = await clock_of(harness)
     clock.timer(clock.tick, every=5)
-    world.mini.cut("a")
-    world.mini.lead("b")
-    await world.take_over("x", "b")
-    await world.pass_time(5)
-    world.mini.hosts["a"].cut = False  # the old host commits what its timer wrote
-    await world.pass_time(5)
-    assert len(clock.ticks) >= 1 and world.value("x", "ticks", "b") is None
-    assert world.a.here == {}
+    harness.mini.cut("a")
+    harness.mini.lead("b")
+    await harness.take_over("x", "b")
+    await harness.pass_time(5)
+    harness.mini.hosts["a"].cut = False  # the old host commits what its timer wrote
+    await harness.pass_time(5)
+    assert len(clock.ticks) >= 1 and harness.value("x", "ticks", "b") is None
+    assert harness.a.here == {}
 
 
 class RunsAtOnce(Timers):
@@ -149,21 +149,21 @@ class RunsAtOnce(Timers):
 
 
 def test_a_timer_beside_the_mailbox_is_found() -> None:
-    async def scenario(world: FakeCluster) -> None:
-        me: Any = world.a
-        world.a.parts.timers = RunsAtOnce(me.context)
-        clock = await clock_of(world)
+    async def scenario(harness: FakeCluster) -> None:
+        me: Any = harness.a
+        harness.a.parts.timers = RunsAtOnce(me.context)
+        clock = await clock_of(harness)
         clock.timer(clock.tick, after=1)
-        world.a.tenancy.believes = False
-        await world.pass_time(10)
+        harness.a.tenancy.believes = False
+        await harness.pass_time(10)
         assert clock.ticks == []
 
     with pytest.raises(AssertionError):
         run_on_fakes(scenario)
 
 
-async def test_bad_input(world: FakeCluster, /) -> None:
-    clock = await clock_of(world)
+async def test_bad_input(harness: FakeCluster, /) -> None:
+    clock = await clock_of(harness)
     bad: Any
     for bad in ({}, {"after": -1}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):
         with pytest.raises(UsageError):

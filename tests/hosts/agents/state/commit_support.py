@@ -58,8 +58,8 @@ async def fenced_leaves_nothing(agent: Agent) -> None:
     assert await shown(agent) == after(1)
 
 
-async def done_once(world: StateCluster) -> None:
-    agent = await world.agent()
+async def done_once(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await both(agent, 1)
     await agent.put("e", "newer than the turn that can be done again")
     agent.state.close()

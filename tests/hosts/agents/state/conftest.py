@@ -13,7 +13,7 @@ from tests.scenarios import FAST, SCENARIO_S
 
 
 @pytest.fixture(scope="session")
-def world() -> Iterator[StateCluster]:
+def harness() -> Iterator[StateCluster]:
     cluster = VirtualCluster(3, dict(FAST), seed=0)
     loop = cluster.loop
     loop.run_until_complete(asyncio.wait_for(cluster.start(), SCENARIO_S))

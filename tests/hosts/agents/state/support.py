@@ -19,8 +19,8 @@ def alive(place: Place, agent: Agent) -> list[str]:
     return [key for key in keys if not replica.read(core.name, key).is_dead]
 
 
-async def filled(world: StateCluster) -> Agent:
-    agent = await world.agent()
+async def filled(harness: StateCluster) -> Agent:
+    agent = await harness.agent()
     for number in range(3):
         await both(agent, number)
     async with agent.turn():
@@ -30,15 +30,15 @@ async def filled(world: StateCluster) -> Agent:
     return agent
 
 
-async def cleaned_everywhere(world: StateCluster) -> None:
-    agent = await filled(world)
-    neighbour = await filled(world)
+async def cleaned_everywhere(harness: StateCluster) -> None:
+    agent = await filled(harness)
+    neighbour = await filled(harness)
     agent.state.close()
     await agent.place.bindings.stop(agent.holder.name)
     agent.place.states.on_died(agent.holder.name, agent.holder.life, keep_state=False)
     await agent.place.states.cleanup.idle.wait()
     for host_id in "abc":
-        place = world.place(host_id)
+        place = harness.place(host_id)
         await until(place, lambda p=place: not strong_keys(p, agent))
         try:
             await until(place, lambda p=place: not alive(p, agent), 5.0)

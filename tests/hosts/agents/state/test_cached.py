@@ -10,11 +10,11 @@ import pytest
 from quorate.core.errors import UsageError
 from tests.hosts.agents.state.state_cluster import StateCluster
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def test_a_value_is_computed_once_and_belongs_to_its_agent(world: StateCluster) -> None:
-    agent, other = await world.agent(), await world.agent("b")
+async def test_a_value_is_computed_once_and_belongs_to_its_agent(harness: StateCluster) -> None:
+    agent, other = await harness.agent(), await harness.agent("b")
     computed: list[str] = []
 
     async def compute() -> str:
@@ -30,12 +30,12 @@ async def test_a_value_is_computed_once_and_belongs_to_its_agent(world: StateClu
     assert await agent.state.cached("other").get("k") is None
     await cache.invalidate("k")
     assert await cache.get_or_compute("k", compute) == "value 3"
-    there = await world.place("c").open(await world.place("c").take(agent.holder.record))
+    there = await harness.place("c").open(await harness.place("c").take(agent.holder.record))
     assert await there.state.cached("prices").get("k") == "value 3"
 
 
-async def test_a_value_goes_when_a_key_of_the_agent_changes(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_value_goes_when_a_key_of_the_agent_changes(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await agent.put("price", 10)
     cache: Any = agent.state.cached("totals")
 
@@ -49,8 +49,8 @@ async def test_a_value_goes_when_a_key_of_the_agent_changes(world: StateCluster)
     assert await cache.get_or_compute("t", total, depends_on=["price"]) == 24
 
 
-async def test_wrong_names_are_refused(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_wrong_names_are_refused(harness: StateCluster) -> None:
+    agent = await harness.agent()
     for wrong in ("", "a/b", "a\nb", 7):
         with pytest.raises(UsageError):
             agent.state.cached(wrong)  # type: ignore[arg-type]

@@ -21,42 +21,42 @@ from tests.hosts.agents.state.commit_support import (
 )
 from tests.hosts.agents.state.state_cluster import StateCluster, until
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
-async def test_a_mixed_turn_happens_in_both_planes(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_mixed_turn_happens_in_both_planes(harness: StateCluster) -> None:
+    agent = await harness.agent()
     for number in (1, 2, 3):
         await both(agent, number)
     assert await shown(agent) == after(1, 2, 3)
     assert agent.progress.mark.number == 3
-    again = await world.place("b").take(agent.holder.record)
-    there = await world.place("b").open(again)
+    again = await harness.place("b").take(agent.holder.record)
+    there = await harness.place("b").open(again)
     assert await shown(there) == after(1, 2, 3)
     assert there.settling.redone == 0, "it had come from a: nothing to do again"
     await both(there, 4)
     assert await shown(there) == after(1, 2, 3, 4)
 
 
-async def test_a_fenced_commit_leaves_nothing_local(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_fenced_commit_leaves_nothing_local(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await both(agent, 1)
-    await world.place("b").take(agent.holder.record)
+    await harness.place("b").take(agent.holder.record)
     await fenced_leaves_nothing(agent)
 
 
 async def test_the_next_host_completes_a_commit_that_a_crash_interrupted(
-    world: StateCluster,
+    harness: StateCluster,
 ) -> None:
     for where in ("a", "b"):
-        agent = await world.agent("a")
+        agent = await harness.agent("a")
         await both(agent, 1)
         agent.fail_at("strong")
         with pytest.raises(InvariantBroken):
             await both(agent, 2)
         agent.state.close()
-        record = await world.place(where).take(agent.holder.record)
-        there = await world.place(where).open(record)
+        record = await harness.place(where).take(agent.holder.record)
+        there = await harness.place(where).open(record)
         assert there.settling.redone == 1
         assert await shown(there) == after(1, 2)
         assert there.progress.mark.number == 2
@@ -64,22 +64,22 @@ async def test_the_next_host_completes_a_commit_that_a_crash_interrupted(
         assert await shown(there) == after(1, 2, 3)
 
 
-async def test_a_crash_before_the_strong_part_leaves_nothing(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_crash_before_the_strong_part_leaves_nothing(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await both(agent, 1)
     agent.fail_at("asked")
     with pytest.raises(InvariantBroken):
         await both(agent, 2)
-    record = await world.place("b").take(agent.holder.record)
-    assert await shown(await world.place("b").open(record)) == after(1)
+    record = await harness.place("b").take(agent.holder.record)
+    assert await shown(await harness.place("b").open(record)) == after(1)
 
 
-def test_a_redone_turn_is_not_redone_again(world: StateCluster) -> None:
-    world.run(done_once(world))
+def test_a_redone_turn_is_not_redone_again(harness: StateCluster) -> None:
+    harness.run(done_once(harness))
 
 
-async def test_turns_with_local_updates_are_counted(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_turns_with_local_updates_are_counted(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await agent.put("k", 1)
     await agent.put("k", 2, consistency="strong")
     async with agent.turn():
@@ -104,9 +104,9 @@ async def test_turns_with_local_updates_are_counted(world: StateCluster) -> None
 
 @pytest.mark.parametrize("fate", ["happened", "lost", "late"])
 async def test_an_unknown_commit_is_resolved_before_the_next_turn(
-    world: StateCluster, fate: str
+    harness: StateCluster, fate: str
 ) -> None:
-    agent = await world.agent()
+    agent = await harness.agent()
     await both(agent, 1)
     doubt = Doubt(agent, fate)
     epoch = agent.holder.epoch
@@ -122,8 +122,8 @@ async def test_an_unknown_commit_is_resolved_before_the_next_turn(
     assert await shown(agent) == (after(1, 2, 3) if fate == "happened" else after(1, 3))
 
 
-async def test_a_turn_that_was_cut_short_in_its_commit_is_in_doubt(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_turn_that_was_cut_short_in_its_commit_is_in_doubt(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await both(agent, 1)
     gate = asyncio.Event()
 
@@ -149,8 +149,8 @@ async def test_a_turn_that_was_cut_short_in_its_commit_is_in_doubt(world: StateC
     assert again.holder.epoch > agent.holder.epoch
 
 
-async def test_the_local_part_waits_for_a_host_that_may_act_again(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_the_local_part_waits_for_a_host_that_may_act_again(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await both(agent, 1)
 
     def lose(step: str) -> None:
@@ -165,12 +165,12 @@ async def test_the_local_part_waits_for_a_host_that_may_act_again(world: StateCl
     agent.committer.on_step = lose
     agent.holder.holds = True
     await both(agent, 3)
-    record = await world.place("b").take(agent.holder.record)
-    assert await shown(await world.place("b").open(record)) == after(1, 2, 3)
+    record = await harness.place("b").take(agent.holder.record)
+    assert await shown(await harness.place("b").open(record)) == after(1, 2, 3)
 
 
-async def test_a_host_that_cannot_be_sure_writes_nothing_local(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_host_that_cannot_be_sure_writes_nothing_local(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await agent.put("k", 1)
     agent.holder.holds = False
     with pytest.raises(Fenced):
@@ -180,9 +180,9 @@ async def test_a_host_that_cannot_be_sure_writes_nothing_local(world: StateClust
 
 
 async def test_a_disk_that_takes_nothing_for_a_moment_delays_the_local_part(
-    world: StateCluster, monkeypatch: pytest.MonkeyPatch
+    harness: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    agent = await world.agent()
+    agent = await harness.agent()
     await both(agent, 1)
     replica = agent.place.plane.replica
     real, refusals = replica.admit, iter(range(3))
@@ -209,12 +209,12 @@ def _refuse(updates: int, size_bytes: int) -> None:
     raise Overloaded("planted: full")
 
 
-async def test_marks_and_writes_are_one_commit(world: StateCluster) -> None:
-    place = world.place("a")
+async def test_marks_and_writes_are_one_commit(harness: StateCluster) -> None:
+    place = harness.place("a")
     if not place.lease:
         await place.hold()
     record, _ = await place.bindings.start(
-        world.name(), "tests.Kind", host="a", lease=place.lease, status="starting"
+        harness.name(), "tests.Kind", host="a", lease=place.lease, status="starting"
     )
     agent = await place.open(record)
     async with agent.turn(marks=[["started"], ["remind", "tea", 10**15, 0, b""]]):
@@ -228,17 +228,17 @@ async def test_marks_and_writes_are_one_commit(world: StateCluster) -> None:
     assert machine.reminders(record.name) == []
 
 
-async def test_the_redo_record_stays_small(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_the_redo_record_stays_small(harness: StateCluster) -> None:
+    agent = await harness.agent()
     for number in range(1, 60):
         await both(agent, number)
         assert len(agent.progress.redo) <= 16
     assert await agent.state.pn_counter("c").value() == 590
 
 
-async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(world: StateCluster) -> None:
-    a, b = world.place("a"), world.place("b")
-    agent = await a.open(await a.take((await world.agent("a")).holder.record))
+async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(harness: StateCluster) -> None:
+    a, b = harness.place("a"), harness.place("b")
+    agent = await a.open(await a.take((await harness.agent("a")).holder.record))
     await both(agent, 1)
     await agent.put("e", "newer than what can be done again")
     core, keys, epoch = agent.progress.core, agent.progress.keys, agent.holder.epoch
@@ -257,8 +257,8 @@ async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(world: State
     assert registers == (keys.turn(there.holder.epoch),), "the former ones went with the turn"
 
 
-async def test_nothing_is_written_over_a_doubt_that_cannot_be_ended(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_nothing_is_written_over_a_doubt_that_cannot_be_ended(harness: StateCluster) -> None:
+    agent = await harness.agent()
     await both(agent, 1)
     Doubt(agent, "happened")
     with pytest.raises(OutcomeUnknown):

@@ -11,7 +11,7 @@ from tests.consistency.store.sides import pass_time
 from tests.hosts.agents.state.state_cluster import MIB, Place
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 LARGE = bytes(MIB + 1)
 
@@ -48,8 +48,8 @@ async def test_a_weaker_delete_frees_the_chunks_on_every_host(hosts, options):
         assert agent.progress.deleted == {}
 
 
-async def test_one_turn_deletes_more_values_than_it_may_write_strongly(world):
-    agent, keys = await world.agent(), [f"file{number}" for number in range(130)]
+async def test_one_turn_deletes_more_values_than_it_may_write_strongly(harness):
+    agent, keys = await harness.agent(), [f"file{number}" for number in range(130)]
     for key in keys:
         await agent.put(key, bytes(4096), consistency="strong")
     await delete(agent, *keys)
@@ -58,8 +58,8 @@ async def test_one_turn_deletes_more_values_than_it_may_write_strongly(world):
     assert agent.state.used_bytes == 0
 
 
-async def test_a_small_value_and_an_overwritten_one_stay_for_linearizable_reads(world):
-    agent = await world.agent()
+async def test_a_small_value_and_an_overwritten_one_stay_for_linearizable_reads(harness):
+    agent = await harness.agent()
     await agent.put("small", 1, consistency="strong")
     await agent.put("file", LARGE, consistency="strong")
     await delete(agent, "small")
@@ -72,8 +72,8 @@ async def test_a_small_value_and_an_overwritten_one_stay_for_linearizable_reads(
     assert stored(agent, "file") is None
 
 
-async def test_a_value_that_the_same_turn_wrote_is_freed(world):
-    agent = await world.agent()
+async def test_a_value_that_the_same_turn_wrote_is_freed(harness):
+    agent = await harness.agent()
     async with agent.turn():
         await agent.state.put("file", LARGE, consistency="strong")
         await agent.state.delete("file")
@@ -81,8 +81,8 @@ async def test_a_value_that_the_same_turn_wrote_is_freed(world):
     assert (stored(agent, "file"), agent.state.used_bytes) == (None, 0)
 
 
-async def test_a_deleted_value_makes_room_in_the_same_turn_and_only_once(world):
-    agent = await world.agent(bytes_max=2 * MIB)
+async def test_a_deleted_value_makes_room_in_the_same_turn_and_only_once(harness):
+    agent = await harness.agent(bytes_max=2 * MIB)
     await agent.put("old", LARGE, consistency="strong")
     async with agent.turn():
         await agent.state.delete("old")

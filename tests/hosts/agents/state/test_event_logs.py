@@ -10,15 +10,15 @@ from quorate.consistency.events.event import VersionConflict
 from quorate.core.errors import InvariantBroken, UsageError
 from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 async def numbers(agent: Agent, name: str = "log", **options: Any) -> list[Any]:
     return [event.value for event in await agent.state.events(name).read(**options)]
 
 
-async def test_events_come_with_their_turn(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_events_come_with_their_turn(harness: StateCluster) -> None:
+    agent = await harness.agent()
     log = agent.state.events("log")
     async with agent.turn():
         for number in range(3):
@@ -38,8 +38,8 @@ async def test_events_come_with_their_turn(world: StateCluster) -> None:
     assert await agent.state.keys() == []
 
 
-async def test_strong_events_have_dense_versions(world: StateCluster) -> None:
-    agent = await world.agent(consistency="strong")
+async def test_strong_events_have_dense_versions(harness: StateCluster) -> None:
+    agent = await harness.agent(consistency="strong")
     log = agent.state.events("log")
     async with agent.turn():
         assert (await log.append("a")).version == 1
@@ -53,15 +53,15 @@ async def test_strong_events_have_dense_versions(world: StateCluster) -> None:
     assert await log.version(level="linearizable") == 3
     assert await numbers(agent, level="linearizable") == ["a", "b", "a"]
     assert await numbers(agent, from_=2, to=2, level="linearizable") == ["b"]
-    record = await world.place("c").take(agent.holder.record)
-    there = await world.place("c").open(record, consistency="strong")
+    record = await harness.place("c").take(agent.holder.record)
+    there = await harness.place("c").open(record, consistency="strong")
     assert await numbers(there, level="linearizable") == ["a", "b", "a"]
     async with there.turn():
         assert (await there.state.events("log").append("d")).version == 4
 
 
-async def test_each_place_goes_on_with_the_log(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_each_place_goes_on_with_the_log(harness: StateCluster) -> None:
+    agent = await harness.agent()
     expected: list[Any] = []
     for host_id in ("b", "c", "a", "b"):
         for number in range(3):
@@ -73,27 +73,27 @@ async def test_each_place_goes_on_with_the_log(world: StateCluster) -> None:
         async with agent.turn():
             await agent.state.events("log").append([host_id, "again"])
         expected.append([host_id, "again"])
-        record = await world.place(host_id).take(agent.holder.record)
-        agent = await world.place(host_id).open(record)
+        record = await harness.place(host_id).take(agent.holder.record)
+        agent = await harness.place(host_id).open(record)
         assert await numbers(agent) == expected
 
 
-async def test_an_event_id_is_appended_once(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_an_event_id_is_appended_once(harness: StateCluster) -> None:
+    agent = await harness.agent()
     for _ in range(2):
         async with agent.turn():
             log = agent.state.events("log")
             await log.append("x", event_id="id-1")
             assert (await log.append("x", event_id="id-1")).repeated
-    record = await world.place("b").take(agent.holder.record)
-    there = await world.place("b").open(record)
+    record = await harness.place("b").take(agent.holder.record)
+    there = await harness.place("b").open(record)
     async with there.turn():
         assert (await there.state.events("log").append("x", event_id="id-1")).repeated
     assert await numbers(there) == ["x"]
 
 
-async def test_a_state_is_rebuilt_from_a_log(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_state_is_rebuilt_from_a_log(harness: StateCluster) -> None:
+    agent = await harness.agent()
     log = agent.state.events("log", snapshot_every=10)
 
     def total(state: int, event: Any) -> int:
@@ -113,9 +113,9 @@ async def test_a_state_is_rebuilt_from_a_log(world: StateCluster) -> None:
 
 
 async def test_events_of_a_turn_in_both_planes_survive_a_crash_between_them(
-    world: StateCluster,
+    harness: StateCluster,
 ) -> None:
-    agent = await world.agent()
+    agent = await harness.agent()
     async with agent.turn():
         await agent.state.events("log").append(1)
     agent.fail_at("strong")
@@ -123,13 +123,13 @@ async def test_events_of_a_turn_in_both_planes_survive_a_crash_between_them(
         async with agent.turn():
             await agent.state.events("log").append(2)
             await agent.state.events("log").append("strong", consistency="strong")
-    record = await world.place("b").take(agent.holder.record)
-    there = await world.place("b").open(record)
+    record = await harness.place("b").take(agent.holder.record)
+    there = await harness.place("b").open(record)
     assert await numbers(there) == [1, 2, "strong"]
 
 
-async def test_a_log_is_watched(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_log_is_watched(harness: StateCluster) -> None:
+    agent = await harness.agent()
     log = agent.state.events("log")
     seen: list[Any] = []
     async with agent.turn():
@@ -145,8 +145,8 @@ async def test_a_log_is_watched(world: StateCluster) -> None:
     assert seen == [0, 1, 2]
 
 
-async def test_names_of_logs_are_looked_at(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_names_of_logs_are_looked_at(harness: StateCluster) -> None:
+    agent = await harness.agent()
     for wrong in ("", "~log", "a\0b", "x" * 200):
         with pytest.raises(UsageError):
             agent.state.events(wrong)

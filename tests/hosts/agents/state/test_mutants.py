@@ -33,7 +33,7 @@ def fails(scenario: Coroutine[Any, Any, Any], run: Any) -> None:
 
 
 def test_the_local_part_is_done_though_the_strong_one_is_refused(
-    world: StateCluster, monkeypatch: pytest.MonkeyPatch
+    harness: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = Committer._commit_strong  # pyright: ignore[reportPrivateUsage]
 
@@ -43,17 +43,17 @@ def test_the_local_part_is_done_though_the_strong_one_is_refused(
         return await real(self, buffer, local, marks, until)
 
     async def scenario() -> None:
-        agent = await world.agent()
+        agent = await harness.agent()
         await both(agent, 1)
-        await world.place("b").take(agent.holder.record)
+        await harness.place("b").take(agent.holder.record)
         monkeypatch.setattr(Committer, "_commit_strong", first_locally)
         await fenced_leaves_nothing(agent)
 
-    fails(scenario(), world.run)
+    fails(scenario(), harness.run)
 
 
 def test_a_turn_that_is_redone_twice_is_detected(
-    world: StateCluster, monkeypatch: pytest.MonkeyPatch
+    harness: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = CommitResolver.redo
 
@@ -62,7 +62,7 @@ def test_a_turn_that_is_redone_twice_is_detected(
         await real(self, until)
 
     monkeypatch.setattr(CommitResolver, "redo", again)
-    fails(done_once(world), world.run)
+    fails(done_once(harness), harness.run)
 
 
 def test_the_barrier_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,12 +73,12 @@ def test_the_barrier_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     fails(reached_one_other(), run_scenario)
 
 
-def test_a_doubt_is_forgotten(world: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_doubt_is_forgotten(harness: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def forget(self: Any, until: float) -> None:
         self._progress.unknown = False
 
     async def scenario() -> None:
-        agent = await world.agent()
+        agent = await harness.agent()
         await both(agent, 1)
         monkeypatch.setattr(CommitResolver, "settle", forget)
         Doubt(agent, "happened")
@@ -86,7 +86,7 @@ def test_a_doubt_is_forgotten(world: StateCluster, monkeypatch: pytest.MonkeyPat
             await both(agent, 2)
         assert await shown(agent) == after(1, 2)
 
-    fails(scenario(), world.run)
+    fails(scenario(), harness.run)
 
 
 def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -105,12 +105,12 @@ def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch)
     fails(counted_once(), run_scenario)
 
 
-def test_nothing_is_counted(world: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_counted(harness: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(progress: Any, buffer: Any) -> StateUsage:
         return StateUsage(0, 0, {})
 
     async def scenario() -> None:
-        agent = await world.agent(bytes_max=1000)
+        agent = await harness.agent(bytes_max=1000)
         await agent.put("a", b"x" * 800)
         try:
             await agent.put("b", b"x" * 800)
@@ -120,11 +120,11 @@ def test_nothing_is_counted(world: StateCluster, monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(quota, "check_usage", nothing)
     monkeypatch.setattr("quorate.hosts.agents.state.commit.apply_quickly", lambda *_: None)
-    fails(scenario(), world.run)
+    fails(scenario(), harness.run)
 
 
 def test_only_the_strong_keys_are_cleaned(
-    world: StateCluster, monkeypatch: pytest.MonkeyPatch
+    harness: StateCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def nothing(self: Any, core: Any, scope: str) -> None:
         return None
@@ -132,4 +132,4 @@ def test_only_the_strong_keys_are_cleaned(
     from quorate.hosts.agents.state.cleanup import Cleanup
 
     monkeypatch.setattr(Cleanup, "_clean_local", nothing)
-    fails(cleaned_everywhere(world), world.run)
+    fails(cleaned_everywhere(harness), harness.run)

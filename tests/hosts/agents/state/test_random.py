@@ -118,12 +118,12 @@ async def one_turn(
     return (after if committed else model), died
 
 
-async def elsewhere(agent: Agent, world: StateCluster, rng: random.Random) -> Agent:
+async def elsewhere(agent: Agent, harness: StateCluster, rng: random.Random) -> Agent:
     """Passivate and reactivate the agent, or bind it to another host."""
     agent.state.close()
     if rng.random() < 0.3:
         return await agent.place.open(agent.holder.record)
-    place = world.place(rng.choice("abc"))
+    place = harness.place(rng.choice("abc"))
     try:
         record = await place.take(agent.holder.record)
     except Exception as error:
@@ -137,14 +137,14 @@ async def elsewhere(agent: Agent, world: StateCluster, rng: random.Random) -> Ag
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.runner(fixture="world")
+@pytest.mark.runner(fixture="harness")
 async def test_turns_at_random_are_what_a_dictionary_would_hold(
-    world: StateCluster, seed: int
+    harness: StateCluster, seed: int
 ) -> None:
     rng = random.Random(seed)
-    agent, model = await world.agent(rng.choice("abc")), Model()
+    agent, model = await harness.agent(rng.choice("abc")), Model()
     for number in range(1, 60):
         model, died = await one_turn(agent, model, rng, number)
         if died or rng.random() < 0.25:
-            agent = await elsewhere(agent, world, rng)
+            agent = await elsewhere(agent, harness, rng)
         await look(agent, model)

@@ -10,7 +10,7 @@ import pytest
 from quorate.core.errors import LimitExceeded, NoQuorum, Refused, UsageError, WrongType
 from tests.hosts.agents.state.state_cluster import StateCluster
 
-pytestmark = pytest.mark.runner(fixture="world")
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 @dataclass
@@ -19,8 +19,8 @@ class Point:
     y: int
 
 
-async def test_a_turn_is_committed_and_read_afterwards(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_turn_is_committed_and_read_afterwards(harness: StateCluster) -> None:
+    agent = await harness.agent()
     async with agent.turn() as turn:
         receipt = await agent.state.put("k", {"n": 1})
         assert not receipt.committed
@@ -30,20 +30,20 @@ async def test_a_turn_is_committed_and_read_afterwards(world: StateCluster) -> N
     assert await agent.state.get("k") == {"n": 1}
 
 
-async def test_a_strong_turn_is_one_commit_of_the_group(world: StateCluster) -> None:
-    agent = await world.agent(consistency="strong")
-    before = world.place("a").host.group.machine.revision
+async def test_a_strong_turn_is_one_commit_of_the_group(harness: StateCluster) -> None:
+    agent = await harness.agent(consistency="strong")
+    before = harness.place("a").host.group.machine.revision
     receipt = await agent.put("k", 1)
     assert receipt.level == "strong" and receipt.index and receipt.term
     assert receipt.turn == 0, "no local update, no number"
-    assert world.place("a").host.group.machine.revision == before + 1
+    assert harness.place("a").host.group.machine.revision == before + 1
     assert await agent.state.get("k") == 1
     entry = await agent.state.get_entry("k", level="linearizable")
     assert entry.version is not None and entry.version.seq == 1
 
 
-async def test_a_turn_reads_its_own_writes_at_every_level(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_turn_reads_its_own_writes_at_every_level(harness: StateCluster) -> None:
+    agent = await harness.agent()
     state = agent.state
     async with agent.turn():
         await state.put("e", 1)
@@ -69,11 +69,11 @@ async def test_a_turn_reads_its_own_writes_at_every_level(world: StateCluster) -
     assert await state.get("s") is None and await state.get("e") == 2
 
 
-async def test_a_rolled_back_turn_leaves_nothing(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_rolled_back_turn_leaves_nothing(harness: StateCluster) -> None:
+    agent = await harness.agent()
     state = agent.state
     await agent.put("k", "old")
-    written = world.place("a").plane.replica.statistics()["written"]
+    written = harness.place("a").plane.replica.statistics()["written"]
     state.local.put("m", 1)
     with pytest.raises(RuntimeError):
         async with agent.turn():
@@ -90,12 +90,12 @@ async def test_a_rolled_back_turn_leaves_nothing(world: StateCluster) -> None:
     assert await state.events("log").read() == []
     assert state.local.get("m") == 1 and "n" not in state.local
     assert await state.keys() == ["k"]
-    assert world.place("a").plane.replica.statistics()["written"] == written
+    assert harness.place("a").plane.replica.statistics()["written"] == written
 
 
-def test_there_is_no_writing_outside_of_a_turn(world: StateCluster) -> None:
+def test_there_is_no_writing_outside_of_a_turn(harness: StateCluster) -> None:
     async def scenario() -> None:
-        agent, other = await world.agent(), await world.agent()
+        agent, other = await harness.agent(), await harness.agent()
         state = agent.state
         with pytest.raises(UsageError, match="only in a turn"):
             await state.put("k", 1)
@@ -129,11 +129,11 @@ def test_there_is_no_writing_outside_of_a_turn(world: StateCluster) -> None:
         await agent_closed.wait()
         await agent.state.put("k", 2)  # type: ignore[attr-defined]
 
-    world.run(scenario())
+    harness.run(scenario())
 
 
-async def test_the_level_comes_from_the_call_the_caller_or_the_class(world: StateCluster) -> None:
-    agent = await world.agent(consistency="session")
+async def test_the_level_comes_from_the_call_the_caller_or_the_class(harness: StateCluster) -> None:
+    agent = await harness.agent(consistency="session")
     async with agent.turn() as turn:
         await agent.state.put("k", 1)
     assert turn.buffer.receipt.level == "session"
@@ -152,8 +152,8 @@ async def test_the_level_comes_from_the_call_the_caller_or_the_class(world: Stat
     assert receipt.asked == "strong" and receipt.level == "session" and receipt.index
 
 
-async def test_wrong_types_and_wrong_words_are_refused_when_called(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_wrong_types_and_wrong_words_are_refused_when_called(harness: StateCluster) -> None:
+    agent = await harness.agent()
     state = agent.state
     await agent.put("plain", 1)
     async with agent.turn():
@@ -196,8 +196,8 @@ async def test_wrong_types_and_wrong_words_are_refused_when_called(world: StateC
     assert await state.keys() == ["count", "new", "other", "plain", "strong"]
 
 
-async def test_cas_compares_what_the_group_has(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_cas_compares_what_the_group_has(harness: StateCluster) -> None:
+    agent = await harness.agent()
     async with agent.turn():
         await agent.state.cas("k", 1, version=0)
         with pytest.raises(Refused):
@@ -212,8 +212,8 @@ async def test_cas_compares_what_the_group_has(world: StateCluster) -> None:
     assert await agent.state.get("k") == 3
 
 
-async def test_an_agent_keeps_no_more_than_it_may(world: StateCluster) -> None:
-    agent = await world.agent(bytes_max=2000)
+async def test_an_agent_keeps_no_more_than_it_may(harness: StateCluster) -> None:
+    agent = await harness.agent(bytes_max=2000)
     await agent.put("a", b"x" * 800)
     await agent.put("b", b"x" * 800, consistency="strong")
     with pytest.raises(LimitExceeded, match="state_bytes_max"):
@@ -235,16 +235,16 @@ async def test_an_agent_keeps_no_more_than_it_may(world: StateCluster) -> None:
         await again.put("e", b"x" * 800)
 
 
-async def test_crdt_usage_is_recounted_before_a_turn_is_refused(world: StateCluster) -> None:
-    agent = await world.agent(bytes_max=3000)
+async def test_crdt_usage_is_recounted_before_a_turn_is_refused(harness: StateCluster) -> None:
+    agent = await harness.agent(bytes_max=3000)
     for _ in range(200):  # 200 increments are charged far more than the counter takes
         async with agent.turn():
             await agent.state.pn_counter("c").increment()
     assert agent.progress.usage.total < 3000
 
 
-async def test_one_turn_has_its_own_limits(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_one_turn_has_its_own_limits(harness: StateCluster) -> None:
+    agent = await harness.agent()
     async with agent.turn():
         with pytest.raises(LimitExceeded, match="one turn writes"):
             await agent.state.put("k", b"x" * 1_000_000)
@@ -256,9 +256,9 @@ async def test_one_turn_has_its_own_limits(world: StateCluster) -> None:
     assert len(await agent.state.keys()) == 120
 
 
-async def test_a_degraded_activation_writes_nothing_strong(world: StateCluster) -> None:
-    place = world.place("a")
-    agent = await place.open(await place.start(world.name()), degraded=True)
+async def test_a_degraded_activation_writes_nothing_strong(harness: StateCluster) -> None:
+    place = harness.place("a")
+    agent = await place.open(await place.start(harness.name()), degraded=True)
     async with agent.turn():
         with pytest.raises(NoQuorum):
             await agent.state.put("k", 1, consistency="strong")
@@ -270,8 +270,8 @@ async def test_a_degraded_activation_writes_nothing_strong(world: StateCluster) 
     assert (await agent.state.get_entry("k")).degraded
 
 
-async def test_layers_say_how_a_turn_is_acknowledged(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_layers_say_how_a_turn_is_acknowledged(harness: StateCluster) -> None:
+    agent = await harness.agent()
     async with agent.turn() as turn:
         await agent.state.shared.put("k", 1)
     assert not turn.buffer.receipt.durable
@@ -286,22 +286,22 @@ async def test_layers_say_how_a_turn_is_acknowledged(world: StateCluster) -> Non
     assert await agent.state.get("k") == 2 and await agent.state.get("j") == 3
 
 
-async def test_a_session_sees_the_turn_everywhere(world: StateCluster) -> None:
-    agent = await world.agent()
-    async with world.place("a").host.session() as session:
+async def test_a_session_sees_the_turn_everywhere(harness: StateCluster) -> None:
+    agent = await harness.agent()
+    async with harness.place("a").host.session() as session:
         receipt = await agent.put("k", 1, session=session)
         assert receipt.level == "session"
         assert session.past.vector == receipt.past.vector
         token = receipt.token
-    other = world.place("b")
+    other = harness.place("b")
     await other.states.shared.cover(await agent.state.token(), other.plane.clock.monotonic() + 5)
     core = other.states.shared.core
     assert core.view(agent.progress.keys.full("k")).exists
     assert token == session.token
 
 
-async def test_a_value_comes_back_as_its_type(world: StateCluster) -> None:
-    agent = await world.agent()
+async def test_a_value_comes_back_as_its_type(harness: StateCluster) -> None:
+    agent = await harness.agent()
     async with agent.turn():
         await agent.state.put("at", Point(1, 2))
         assert await agent.state.get("at", type=Point) == Point(1, 2)
