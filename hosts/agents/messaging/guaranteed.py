@@ -107,7 +107,7 @@ class RedeliveryLoop(NamedTuple):
         options = {**options, GUARANTEED: 1}
         failures = undelivered = 0
         while not self.stopped():
-            sent_at = self.now()
+            attempt_at = self.now()
             try:
                 answer = send(options).future
                 assert answer is not None
@@ -126,7 +126,7 @@ class RedeliveryLoop(NamedTuple):
                     self.error_log.ended(what, error)
                     undelivered += 1
                     wait_s = backoff_s(undelivered, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S)
-                    waited_s = self.now() - sent_at
+                    waited_s = self.now() - attempt_at
                     if isinstance(error, OutcomeUnknown):
                         options = self._with_more_time(options, waited_s)
                         if RESENT not in options:

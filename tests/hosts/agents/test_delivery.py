@@ -122,6 +122,16 @@ async def test_a_message_does_not_pay_for_those_before_it(
     assert sum(read) < 10 * 60
 
 
+@pytest.mark.parametrize("delivery", ["at_least_once", "exactly_once"])
+async def test_a_guaranteed_tell_to_a_missing_agent_is_dead_lettered_after_30_s(harness, delivery):
+    agents, name = harness.hosts[0].agents, harness.name("missing")
+    agents.get(name).options(delivery=delivery).tell.take("hello")
+    await asyncio.sleep(25)  # tidy-ok: virtual time
+    assert not agents.dead_letters(name)
+    await asyncio.sleep(15)  # tidy-ok: virtual time
+    assert [letter.method for letter in agents.dead_letters(name)] == ["take"]
+
+
 async def test_an_impossible_delivery_guarantee_is_refused(
     harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
