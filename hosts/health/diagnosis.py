@@ -540,7 +540,7 @@ def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem
         what = f"{one['what']} has been failing on host {host} for {_span(one['for_s'])}"
         yield DetectedProblem("lasting_error", [host], what, remedy, one["error"].rstrip("."))
     if more := report.get("lasting_errors_count", 0) - len(shown):
-        what = f"host {host} has {_count(more, 'more error_log error')}"
+        what = f"host {host} has {_count(more, 'more lasting error')}"
         yield DetectedProblem("lasting_error", [host], what, "The log of that host names each one.")
 
 

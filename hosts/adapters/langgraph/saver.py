@@ -66,6 +66,9 @@ def _both_forms(
     async def awaitable(*args: P.args, **kwargs: P.kwargs) -> T:
         return await cast(Any, args[0])._keys.run(method(*args, **kwargs))
 
+    for form, prefix in ((blocking, ""), (awaitable, "a")):
+        form.__name__ = prefix + method.__name__.removeprefix("_")
+        form.__qualname__ = f"QuorateSaver.{form.__name__}"
     return blocking, awaitable
 
 

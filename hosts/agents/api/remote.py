@@ -279,8 +279,11 @@ class AgentRpc:
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
         if host not in self._awaited:
-            await self._hosts.changed.until(lambda: context.is_up(host), connects_until)
+            await self._hosts.changed.until(
+                lambda: host in self._awaited or context.is_up(host), connects_until
+            )
             self._awaited.add(host)
+            self._hosts.changed.notify()
         if not self._is_up(host):
             return
         if row is None or row.classes.get(kind, 0) < version:
