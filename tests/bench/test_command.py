@@ -151,7 +151,7 @@ def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(
     missing: list[str],
 ) -> None:
     async def ask(context: Context) -> None:
-        context.say("measuring")
+        context.echo("measuring")
 
     monkeypatch.setitem(QUESTIONS, only[0], ask)
     monkeypatch.delenv("TOXIPROXY_SERVER", raising=False)

@@ -23,6 +23,7 @@ LIMITS = WireLimits(link_silence_max_s=1.5, ping_interval_s=0.3, handshake_deadl
 CHILD = """
 import asyncio, sys
 from quorate.core.wire import Mesh
+from tests.live.test_wire_processes import LIMITS, SECRET
 
 async def main():
     mesh = Mesh(host_id="b", cluster_id="live", listen=sys.argv[1], peers={"a": sys.argv[2]},

@@ -205,7 +205,7 @@ def test_every_guarantee_has_a_violation_above() -> None:
 
 
 def show(view: View) -> None:
-    view.say("hello")
+    view.echo("hello")
     for head, rows in tables(scene()):
         view.table(head, rows)
     view.guarantees(guarantees(scene()))

@@ -54,7 +54,7 @@ def test_the_live_view_shows_each_host_and_the_progress(tmp_path, capsys) -> Non
 
     async def watch() -> None:
         async with view.following(scenario.snapshot):
-            view.say("killed b")
+            view.echo("killed b")
 
     asyncio.run(watch())
     words = " ".join(capsys.readouterr().out.replace("│", " ").split())

@@ -16,6 +16,7 @@ from tests.hosts.agents.placement.scenes import ANY, hosts, names
 ROOT = Path(__file__).resolve().parents[4]
 PROGRAM = """
 import json
+from tests.hosts.agents.placement.test_stable import all_choices
 print(json.dumps(all_choices()))
 """
 
