@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (
-    NO_SUBJECT,
     TELLERS,
     Live,
-    Mutant,
+    live_only,
+    mutant,
 )
 from quorate.core.group import lease_keeper
 from quorate.core.group.agent_commands import Bindings
@@ -268,12 +269,13 @@ DRIFTING: dict[str, Any] = {**FEW, "drift": 0.024, "kinds": ("pause", "isolate",
 MANY: dict[str, Any] = {"moves_weight": 20}
 
 
+_mutant = partial(mutant, "agents")
+
 MUTANTS = (
-    Mutant(
+    _mutant(
         "lease-ignored",
-        "agents",
-        ((components, "HostLease", LeaseIgnored),),
-        PAUSES,
+        (components, "HostLease", LeaseIgnored),
+        world=PAUSES,
         live=Live(
             "a host keeps running its agents after its lease has expired",
             TELLERS,
@@ -282,32 +284,32 @@ MUTANTS = (
             name="agents-lease-ignored",
         ),
     ),
-    Mutant("commit-unfenced", "agents", ((machine, "AgentCommit", Unfenced),), PAUSES),
-    Mutant(
+    _mutant("commit-unfenced", (machine, "AgentCommit", Unfenced), world=PAUSES),
+    _mutant(
         "timer-unfenced",
-        "agents",
-        ((components, "Timers", TimersAnyhow),),
-        {**PAUSES, "lasting": 0.6, "eager": True},
+        (components, "Timers", TimersAnyhow),
+        world={**PAUSES, "lasting": 0.6, "eager": True},
     ),
-    Mutant(
-        "reminder-not-settled",
-        "agents",
-        ((components, "Reminders", NeverSettled),),
-        {"lasting": 0.1},
+    _mutant(
+        "reminder-not-settled", (components, "Reminders", NeverSettled), world={"lasting": 0.1}
     ),
-    Mutant("old-cache-served", "agents", ((components, "Directory", OldCache),)),
-    Mutant(
+    _mutant("old-cache-served", (components, "Directory", OldCache)),
+    _mutant(
         "loser-erases-winner",
-        "agents",
-        ((components, "Bindings", StopsAnybody),),
-        {**PAUSES, "kinds": ("pause",), "lives_weight": 16, "start_s": 0.5, "start_fails": 1.0},
+        (components, "Bindings", StopsAnybody),
+        world={
+            **PAUSES,
+            "kinds": ("pause",),
+            "lives_weight": 16,
+            "start_s": 0.5,
+            "start_fails": 1.0,
+        },
     ),
-    Mutant("message-unfenced", "agents", ((components, "Inbox", HearsTheDead),), PAUSES),
-    Mutant("order-not-kept-behind", "agents", ((components, "Inbox", TakesAllBehind),)),
-    Mutant(
+    _mutant("message-unfenced", (components, "Inbox", HearsTheDead), world=PAUSES),
+    _mutant("order-not-kept-behind", (components, "Inbox", TakesAllBehind)),
+    _mutant(
         "flush-left-out",
-        "agents",
-        ((calls, "MessageRouter", FlushesNothing),),
+        (calls, "MessageRouter", FlushesNothing),
         live=Live(
             "messages go to an agent's new host before the old route is flushed",
             "queue",
@@ -316,10 +318,9 @@ MUTANTS = (
             name="move-does-not-flush",
         ),
     ),
-    Mutant(
+    _mutant(
         "sent-again",
-        "agents",
-        ((components, "Calls", SendsAgain),),
+        (components, "Calls", SendsAgain),
         live=Live(
             "messages that may have been handled are resent when a link breaks",
             "queue",
@@ -328,33 +329,27 @@ MUTANTS = (
             name="agent-messages-sent-again",
         ),
     ),
-    Mutant("lease-without-margin", "agents", ((host_lease, "margin_s", no_margin),), DRIFTING),
-    Mutant(
+    _mutant("lease-without-margin", (host_lease, "margin_s", no_margin), world=DRIFTING),
+    _mutant(
         "lease-counted-from-the-answer",
-        "agents",
-        ((components, "HostLease", CountsFromTheAnswer),),
-        {**DRIFTING, "kinds": ("slow", "pause"), "per_s": 2.0},
+        (components, "HostLease", CountsFromTheAnswer),
+        world={**DRIFTING, "kinds": ("slow", "pause"), "per_s": 2.0},
     ),
-    Mutant(
+    _mutant(
         "lease-not-begun-anew",
-        "agents",
-        ((lease_keeper, "LeaseClock", EagerClock),),
-        {**DRIFTING, "kinds": ("kill_leader", "isolate", "halves"), "per_s": 2.0},
+        (lease_keeper, "LeaseClock", EagerClock),
+        world={**DRIFTING, "kinds": ("kill_leader", "isolate", "halves"), "per_s": 2.0},
     ),
-    Mutant(
+    _mutant(
         "old-expiry-counts",
-        "agents",
-        (
-            (lease_clock, "lease_expire", expire_in_any_term),
-            (lease_keeper.LeaseKeeper, "_on_timer", expire_without_a_majority),
-        ),
-        {**FEW, "kinds": ("isolate", "isolate_leader", "pause", "kill_leader"), "per_s": 3.0},
+        (lease_clock, "lease_expire", expire_in_any_term),
+        (lease_keeper.LeaseKeeper, "_on_timer", expire_without_a_majority),
+        world={**FEW, "kinds": ("isolate", "isolate_leader", "pause", "kill_leader"), "per_s": 3.0},
     ),
-    Mutant(
+    _mutant(
         "mailbox-handed-on-twice",
-        "agents",
-        ((components, "Inbox", HandsOnTwice),),
-        MANY,
+        (components, "Inbox", HandsOnTwice),
+        world=MANY,
         live=Live(
             "pending messages are forwarded twice to an agent's new host",
             "queue",
@@ -362,45 +357,34 @@ MUTANTS = (
             ("handled-twice",),
         ),
     ),
-    Mutant("mailbox-dropped", "agents", ((components, "Inbox", HandsOnNothing),), MANY),
-    Mutant(
-        "activated-before-the-bind",
-        "agents",
-        ((components, "MigrationTarget", ActivatesEarly),),
-        MANY,
+    _mutant("mailbox-dropped", (components, "Inbox", HandsOnNothing), world=MANY),
+    _mutant(
+        "activated-before-the-bind", (components, "MigrationTarget", ActivatesEarly), world=MANY
     ),
-    Mutant("source-goes-on", "agents", ((components, "MigrationSource", StaysUnasked),), MANY),
-    Mutant(
+    _mutant("source-goes-on", (components, "MigrationSource", StaysUnasked), world=MANY),
+    live_only(
         "agent-epoch-not-checked",
-        NO_SUBJECT,
-        ((components, "HostLease", LeaseIgnored), (machine, "AgentCommit", Unfenced)),
-        live=Live(
-            "a host ignores its lease, and the group does not check the epoch of its commits",
-            TELLERS,
-            "pause",
-            ("lost-turn", "stale-turn"),
-        ),
+        (components, "HostLease", LeaseIgnored),
+        (machine, "AgentCommit", Unfenced),
+        description="a host ignores its lease, and the group does not check the epoch of its commits",
+        workload=TELLERS,
+        nemesis="pause",
+        finds=("lost-turn", "stale-turn"),
     ),
-    Mutant(
+    live_only(
         "agent-messages-heard-twice",
-        NO_SUBJECT,
-        ((components, "Outbox", SendsTwice), (components, "Inbox", HearsAgain)),
-        live=Live(
-            "messages are sometimes sent twice, and are not deduplicated",
-            "queue",
-            "none",
-            ("handled-twice",),
-        ),
+        (components, "Outbox", SendsTwice),
+        (components, "Inbox", HearsAgain),
+        description="messages are sometimes sent twice, and are not deduplicated",
+        workload="queue",
+        finds=("handled-twice",),
     ),
-    Mutant(
+    live_only(
         "agent-order-not-kept",
-        NO_SUBJECT,
-        ((components, "Outbox", Overtaken), (components, "Inbox", HearsAgain)),
-        live=Live(
-            "a message is sometimes overtaken by later ones, and is still accepted",
-            "queue",
-            "none",
-            ("out-of-order",),
-        ),
+        (components, "Outbox", Overtaken),
+        (components, "Inbox", HearsAgain),
+        description="a message is sometimes overtaken by later ones, and is still accepted",
+        workload="queue",
+        finds=("out-of-order",),
     ),
 )

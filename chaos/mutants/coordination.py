@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Any
 
-from quorate.chaos.mutants.mutant import HOLDING, NO_SUBJECT, Live, Mutant
+from quorate.chaos.mutants.mutant import HOLDING, Live, live_only, mutant
 from quorate.core.errors import Unavailable
 from quorate.core.group import barriers, lease_keeper, leases
 from quorate.core.group.coordination_rows import Row
@@ -85,11 +85,11 @@ CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}
 
 
 MUTANTS = (
-    Mutant(
-        "limit-spent-in-a-cut",
+    mutant(
         "limits",
-        ((guards, "LocalQuota", HelpsItself),),
-        CUTS,
+        "limit-spent-in-a-cut",
+        (guards, "LocalQuota", HelpsItself),
+        world=CUTS,
         live=Live(
             "a partitioned host grants itself a third of the limit",
             "limits",
@@ -97,31 +97,30 @@ MUTANTS = (
             ("limit-exceeded",),
         ),
     ),
-    Mutant("slice-not-confirmed", "limits", ((local_quota, "Ledger", TrustsItsFirstRead),)),
-    Mutant("slice-forgotten-early", "limits", ((ledger, "life_s", counts_from_its_write),)),
-    Mutant(
-        "barrier-one-short",
+    mutant("limits", "slice-not-confirmed", (local_quota, "Ledger", TrustsItsFirstRead)),
+    mutant("limits", "slice-forgotten-early", (ledger, "life_s", counts_from_its_write)),
+    mutant(
         "barriers",
-        ((interface, "Barrier", OneShort),),
+        "barrier-one-short",
+        (interface, "Barrier", OneShort),
         live=Live("a barrier counts its last party twice", "barriers", "none", ("passed-early",)),
     ),
-    Mutant("party-in-two-rounds", "barriers", ((barriers, "waiting_in", with_those_who_passed),)),
-    Mutant("reader-beside-a-writer", "sharing", ((locks, "holding", by_own_slots),)),
-    Mutant(
+    mutant("barriers", "party-in-two-rounds", (barriers, "waiting_in", with_those_who_passed)),
+    mutant("sharing", "reader-beside-a-writer", (locks, "holding", by_own_slots)),
+    live_only(
         "lease-kept-beyond-its-end",
-        NO_SUBJECT,
-        ((leases, "LeaseHold", HeldForEver),),
-        live=Live(
-            "a holder trusts its lease until the group reports that it has expired",
-            HOLDING,
-            "isolate",
-            ("two-holders",),
-        ),
+        (leases, "LeaseHold", HeldForEver),
+        description="a holder trusts its lease until the group reports that it has expired",
+        workload=HOLDING,
+        nemesis="isolate",
+        finds=("two-holders",),
     ),
-    Mutant(
+    live_only(
         "lease-ended-early",
-        NO_SUBJECT,
-        ((lease_keeper, "LeaseClock", EndsEarly),),
-        live=Live("the leader expires leases early", HOLDING, "isolate", ("two-holders",)),
+        (lease_keeper, "LeaseClock", EndsEarly),
+        description="the leader expires leases early",
+        workload=HOLDING,
+        nemesis="isolate",
+        finds=("two-holders",),
     ),
 )

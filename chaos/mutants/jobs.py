@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import Mutant, mutant
 from quorate.core.errors import Unavailable
 from quorate.core.machine import machine
 from quorate.core.machine.jobs import jobs as machine_jobs
@@ -89,14 +90,16 @@ def finds_no_turn(delivery: str | None) -> None:
     """A job is enqueued at once instead of with its turn's commit."""
 
 
+_mutant = partial(mutant, "jobs")
+
 MUTANTS: tuple[Mutant, ...] = (
-    Mutant("job-unfenced", "jobs", ((JobRow, "accepts", accepts_any_token),)),
-    Mutant("job-id-forgotten", "jobs", ((machine, "Jobs", PutsAgain),)),
-    Mutant("job-acknowledged-unsure", "jobs", ((runtime, "Jobs", PutsHopefully),)),
-    Mutant("take-never-runs-out", "jobs", ((maintenance, "Countdown", NeverRunsOut),)),
-    Mutant("job-key-limit-exceeded", "jobs", ((machine, "Jobs", RaisesKeyLimit),)),
-    Mutant("job-overtakes-retry", "jobs", ((job_queue.Queue, "update_holder", holds_no_key),)),
-    Mutant("job-deadline-dropped", "jobs", ((runtime, "Jobs", DropsDeadline),)),
-    Mutant("jobs-acknowledged-unsure", "jobs", ((runtime, "Jobs", PutsManyHopefully),)),
-    Mutant("job-leaves-before-commit", "jobs", ((queue, "committing_turn", finds_no_turn),)),
+    _mutant("job-unfenced", (JobRow, "accepts", accepts_any_token)),
+    _mutant("job-id-forgotten", (machine, "Jobs", PutsAgain)),
+    _mutant("job-acknowledged-unsure", (runtime, "Jobs", PutsHopefully)),
+    _mutant("take-never-runs-out", (maintenance, "Countdown", NeverRunsOut)),
+    _mutant("job-key-limit-exceeded", (machine, "Jobs", RaisesKeyLimit)),
+    _mutant("job-overtakes-retry", (job_queue.Queue, "update_holder", holds_no_key)),
+    _mutant("job-deadline-dropped", (runtime, "Jobs", DropsDeadline)),
+    _mutant("jobs-acknowledged-unsure", (runtime, "Jobs", PutsManyHopefully)),
+    _mutant("job-leaves-before-commit", (queue, "committing_turn", finds_no_turn)),
 )

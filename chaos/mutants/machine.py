@@ -12,10 +12,8 @@ from typing import Any
 from quorate.chaos.mutants.mutant import (
     COUNTING,
     LOST_WRITE,
-    NO_SUBJECT,
     STALE,
-    Live,
-    Mutant,
+    live_only,
 )
 from quorate.core.machine import machine, ops, txn
 from quorate.core.machine.kv import KvSpace
@@ -137,80 +135,63 @@ class SameEpoch(Names):
 
 
 MUTANTS = (
-    Mutant(
+    live_only(
         "sessions-forgotten",
-        NO_SUBJECT,
-        ((machine, "Sessions", ForgetfulSessions),),
-        live=Live(
-            "the state machine does not deduplicate commands", COUNTING, "transfer", ("done-twice",)
-        ),
+        (machine, "Sessions", ForgetfulSessions),
+        description="the state machine does not deduplicate commands",
+        workload=COUNTING,
+        nemesis="transfer",
+        finds=("done-twice",),
     ),
-    Mutant(
+    live_only(
         "sessions-not-saved",
-        NO_SUBJECT,
-        ((machine, "Sessions", UnsavedSessions),),
-        live=Live(
-            "the table of client sessions is not part of the saved state",
-            "register",
-            "kill",
-            LOST_WRITE,
-            PATIENT,
-        ),
+        (machine, "Sessions", UnsavedSessions),
+        description="the table of client sessions is not part of the saved state",
+        workload="register",
+        nemesis="kill",
+        finds=LOST_WRITE,
+        settings=PATIENT,
     ),
-    Mutant(
+    live_only(
         "cas-does-not-compare",
-        NO_SUBJECT,
-        ((machine, "KvSpace", SwapsAnyway),),
-        live=Live("compare-and-set writes without comparing", "register", "none", STALE),
+        (machine, "KvSpace", SwapsAnyway),
+        description="compare-and-set writes without comparing",
+        workload="register",
+        finds=STALE,
     ),
-    Mutant(
+    live_only(
         "transactions-do-not-compare",
-        NO_SUBJECT,
-        ((txn, "holds", always_holds),),
-        live=Live(
-            "a transaction ignores its comparisons and takes its first branch",
-            "append",
-            "none",
-            ("lost-element", "lost-append", "G", "incompatible-order"),
-        ),
+        (txn, "holds", always_holds),
+        description="a transaction ignores its comparisons and takes its first branch",
+        workload="append",
+        finds=("lost-element", "lost-append", "G", "incompatible-order"),
     ),
-    Mutant(
+    live_only(
         "transactions-in-halves",
-        NO_SUBJECT,
-        ((machine, "Transactions", HalfTransactions),),
-        live=Live(
-            "all writes of a transaction but the first are made four transactions later",
-            "append",
-            "none",
-            ("lost-element", "lost-append", "G", "incompatible-order", "internal"),
-        ),
+        (machine, "Transactions", HalfTransactions),
+        description="all writes of a transaction but the first are made four transactions later",
+        workload="append",
+        finds=("lost-element", "lost-append", "G", "incompatible-order", "internal"),
     ),
-    Mutant(
+    live_only(
         "lock-without-fencing",
-        NO_SUBJECT,
-        ((machine, "Queues", SameToken),),
-        live=Live("every grant of a lock has the same token", "locks", "none", ("token",)),
+        (machine, "Queues", SameToken),
+        description="every grant of a lock has the same token",
+        workload="locks",
+        finds=("token",),
     ),
-    Mutant(
+    live_only(
         "lock-granted-twice",
-        NO_SUBJECT,
-        ((machine, "Queues", GrantsTwice),),
-        live=Live(
-            "a held lock is also granted to the next caller, with the same token",
-            "locks",
-            "none",
-            ("token", "two"),
-        ),
+        (machine, "Queues", GrantsTwice),
+        description="a held lock is also granted to the next caller, with the same token",
+        workload="locks",
+        finds=("token", "two"),
     ),
-    Mutant(
+    live_only(
         "epoch-not-raised",
-        NO_SUBJECT,
-        ((machine, "Names", SameEpoch),),
-        live=Live(
-            "every binding of a name has the same epoch",
-            "names",
-            "none",
-            ("token", "two-bindings", "epoch"),
-        ),
+        (machine, "Names", SameEpoch),
+        description="every binding of a name has the same epoch",
+        workload="names",
+        finds=("token", "two-bindings", "epoch"),
     ),
 )

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (
-    Mutant,
+    mutant,
 )
 from quorate.core import retry as retries
 from quorate.core.machine.write_batch import AGENT_MESSAGES
@@ -90,14 +91,12 @@ FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 """Few agents, so that they exchange messages often."""
 
 
+_mutant = partial(mutant, "messages")
+
 MUTANTS = (
-    Mutant("request-forgotten-on-moves", "messages", ((commit, "Requests", ForgetsOnMoves),), FEW),
-    Mutant("told-before-the-commit", "messages", ((calls, "GuaranteedSender", SendsEarly),), FEW),
-    Mutant(
-        "told-and-settled-later", "messages", ((components, "DurableMessages", SettlesLater),), FEW
-    ),
-    Mutant("told-all-at-once", "messages", ((components, "DurableMessages", NoLines),), FEW),
-    Mutant(
-        "last-attempt-decides", "messages", ((retries, "OutcomeTracker", ForgetsAttempts),), FEW
-    ),
+    _mutant("request-forgotten-on-moves", (commit, "Requests", ForgetsOnMoves), world=FEW),
+    _mutant("told-before-the-commit", (calls, "GuaranteedSender", SendsEarly), world=FEW),
+    _mutant("told-and-settled-later", (components, "DurableMessages", SettlesLater), world=FEW),
+    _mutant("told-all-at-once", (components, "DurableMessages", NoLines), world=FEW),
+    _mutant("last-attempt-decides", (retries, "OutcomeTracker", ForgetsAttempts), world=FEW),
 )

@@ -71,3 +71,29 @@ class Mutant:
     def injected(self) -> AbstractContextManager[None]:
         """Inject the bug for the duration of a `with` block."""
         return changed(self.changes)
+
+
+def mutant(
+    subject: str,
+    name: str,
+    *changes: Change,
+    world: Mapping[str, Any] | None = None,
+    live: Live | None = None,
+    promise: str | None = None,
+) -> Mutant:
+    """Declare a bug that the simulator's `subject` must detect. See `Mutant` for the arguments."""
+    return Mutant(name, subject, changes, world or {}, live, promise)
+
+
+def live_only(
+    name: str,
+    *changes: Change,
+    description: str,
+    workload: str,
+    nemesis: str = "none",
+    finds: tuple[str, ...],
+    settings: Mapping[str, Any] | None = None,
+) -> Mutant:
+    """Declare a bug that only a test on real processes must detect. See `Live`."""
+    test = Live(description, workload, nemesis, finds, settings or {})
+    return Mutant(name, NO_SUBJECT, changes, live=test)

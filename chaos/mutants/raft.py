@@ -8,10 +8,16 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.mutants.mutant import LOST_WRITE, NO_SUBJECT, STALE, Live, Mutant
+from quorate.chaos.mutants.mutant import (
+    LOST_WRITE,
+    STALE,
+    live_only,
+    mutant,
+)
 from quorate.chaos.patches import Change
 from quorate.core.group import submitter
 from quorate.core.group.pending import Batch, Ended, Pending
@@ -335,116 +341,95 @@ NO_STATE_FLUSH = (compaction, "FLUSH_INTERVAL_S", 3600.0)
 """A host whose saved state is ahead of its log would not start."""
 
 
+_mutant = partial(mutant, "group")
+
 MUTANTS = (
-    Mutant(
+    _mutant(
         "S1",
-        "group",
-        (with_driver(SnapshotMessageCommits),),
-        {"kinds": ("island", "compact"), "seconds": 15.0},
+        with_driver(SnapshotMessageCommits),
+        world={"kinds": ("island", "compact"), "seconds": 15.0},
     ),
-    Mutant("S2", "group", (with_part(TruncatesWithoutConflict),)),
-    Mutant(
+    _mutant("S2", with_part(TruncatesWithoutConflict)),
+    _mutant(
         "S3",
-        "group",
-        (with_part(AcksWithoutTerm),),
-        {"kinds": ("island",), "per_s": 0.4, "hosts": 5, "seconds": 30.0, "load": QUIET},
+        with_part(AcksWithoutTerm),
+        world={"kinds": ("island",), "per_s": 0.4, "hosts": 5, "seconds": 30.0, "load": QUIET},
     ),
-    Mutant("S4", "group", (with_part(ManyChangesAtOnce),), {"kinds": ("lonely_changes",)}),
-    Mutant(
+    _mutant("S4", with_part(ManyChangesAtOnce), world={"kinds": ("lonely_changes",)}),
+    _mutant(
         "S10",
-        "group",
-        (with_driver(FailedSnapshotsCount),),
-        {"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
+        with_driver(FailedSnapshotsCount),
+        world={"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
     ),
-    Mutant(
-        "S11", "group", (with_part(NeverDoubts), with_part(SkipsPreVote), with_driver(AsksNobody))
-    ),
-    Mutant(
+    _mutant("S11", with_part(NeverDoubts), with_part(SkipsPreVote), with_driver(AsksNobody)),
+    _mutant(
         "S12",
-        "group",
-        ((driver, "RaftNode", BelievesAnybody),),
-        {"kinds": ("forge", "kill_leader"), "all_kinds": True},
+        (driver, "RaftNode", BelievesAnybody),
+        world={"kinds": ("forge", "kill_leader"), "all_kinds": True},
     ),
-    Mutant("S16", "group", (with_driver(Floods),)),
-    Mutant("S17", "group", (with_part(LivelocksOnConflict),)),
-    Mutant("L1", "group", (with_part(CountsWhatIsNotOnDisk),), {"kinds": ("slow_disk",)}),
-    Mutant(
+    _mutant("S16", with_driver(Floods)),
+    _mutant("S17", with_part(LivelocksOnConflict)),
+    _mutant("L1", with_part(CountsWhatIsNotOnDisk), world={"kinds": ("slow_disk",)}),
+    _mutant(
         "F1",
-        "group",
-        ((Configuration, "names", any_folder_counts),),
-        {"kinds": ("wipe", "isolate_leader"), "all_kinds": True, "per_s": 2.0, "hosts": 3},
+        (Configuration, "names", any_folder_counts),
+        world={"kinds": ("wipe", "isolate_leader"), "all_kinds": True, "per_s": 2.0, "hosts": 3},
     ),
-    Mutant(
+    _mutant(
         "S9",
-        "group",
-        ((submitter, "Proposer", SilentProposer), (submitter.Submitter, "on_deadline", never_end)),
+        (submitter, "Proposer", SilentProposer),
+        (submitter.Submitter, "on_deadline", never_end),
     ),
-    Mutant("S9-retries", "group", ((submitter, "Proposer", BlindlyRetryingProposer),)),
-    Mutant(
+    _mutant("S9-retries", (submitter, "Proposer", BlindlyRetryingProposer)),
+    live_only(
         "deposed-leader-reads",
-        NO_SUBJECT,
-        (with_part(NeverDoubts), with_driver(AsksNobody)),
-        live=Live(
-            "a leader answers reads without confirming a quorum, and never steps down",
-            "register",
-            "isolate-leader",
-            STALE,
-        ),
+        with_part(NeverDoubts),
+        with_driver(AsksNobody),
+        description="a leader answers reads without confirming a quorum, and never steps down",
+        workload="register",
+        nemesis="isolate-leader",
+        finds=STALE,
     ),
-    Mutant(
+    live_only(
         "reads-what-is-here",
-        NO_SUBJECT,
-        (with_driver(ReadsWhatIsHere),),
-        live=Live(
-            "every host answers linearizable reads from what it has applied",
-            "register",
-            "slow",
-            STALE,
-        ),
+        with_driver(ReadsWhatIsHere),
+        description="every host answers linearizable reads from what it has applied",
+        workload="register",
+        nemesis="slow",
+        finds=STALE,
     ),
-    Mutant(
+    live_only(
         "commits-alone",
-        NO_SUBJECT,
-        (with_part(CommitsAlone),),
-        live=Live(
-            "the leader commits entries that are only on its own disk",
-            "register",
-            "isolate-leader",
-            (*LOST_WRITE, CONFLICT),
-        ),
+        with_part(CommitsAlone),
+        description="the leader commits entries that are only on its own disk",
+        workload="register",
+        nemesis="isolate-leader",
+        finds=(*LOST_WRITE, CONFLICT),
     ),
-    Mutant(
+    live_only(
         "forgets-the-vote",
-        NO_SUBJECT,
-        (with_part(ForgetsTheVote),),
-        live=Live(
-            "a host votes for two candidates in one term",
-            "register",
-            "slow+isolate-leader",
-            (*LOST_WRITE, "two leaders", "both lead"),
-            TOGETHER,
-        ),
+        with_part(ForgetsTheVote),
+        description="a host votes for two candidates in one term",
+        workload="register",
+        nemesis="slow+isolate-leader",
+        finds=(*LOST_WRITE, "two leaders", "both lead"),
+        settings=TOGETHER,
     ),
-    Mutant(
+    live_only(
         "acknowledges-before-fsync",
-        NO_SUBJECT,
-        ((folder, "Journal", LateJournal), NO_STATE_FLUSH),
-        live=Live(
-            "the journal reports entries as durable up to half a second before they are",
-            "register",
-            "restart-all",
-            LOST_WRITE,
-        ),
+        (folder, "Journal", LateJournal),
+        NO_STATE_FLUSH,
+        description="the journal reports entries as durable up to half a second before they are",
+        workload="register",
+        nemesis="restart-all",
+        finds=LOST_WRITE,
     ),
-    Mutant(
+    live_only(
         "folder-dropped-at-start",
-        NO_SUBJECT,
-        ((folder, "make_folder", emptied),),
-        live=Live(
-            "a host restarts with an empty data folder, and still votes",
-            "register",
-            "restart-all",
-            LOST_WRITE,
-        ),
+        (folder, "make_folder", emptied),
+        description="a host restarts with an empty data folder, and still votes",
+        workload="register",
+        nemesis="restart-all",
+        finds=LOST_WRITE,
     ),
 )

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (
     Live,
-    Mutant,
+    mutant,
 )
 from quorate.core.machine import commands
 from quorate.core.retry import Retry
@@ -92,14 +93,15 @@ ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
 """Faults under which hosts lose their leases but keep running."""
 
 
+_mutant = partial(mutant, "runs")
+
 MUTANTS = (
-    Mutant("step-begun-unsure", "runs", ((execution, "StepWork", BeginsUnsure),), ALONE),
-    Mutant("result-unfenced", "runs", ((local_runs, "Journal", KeepsUnfenced),), ALONE),
-    Mutant("two-hosts-on-one-run", "runs", TWO_HOSTS),
-    Mutant(
+    _mutant("step-begun-unsure", (execution, "StepWork", BeginsUnsure), world=ALONE),
+    _mutant("result-unfenced", (local_runs, "Journal", KeepsUnfenced), world=ALONE),
+    _mutant("two-hosts-on-one-run", *TWO_HOSTS),
+    _mutant(
         "result-before-its-writes",
-        "runs",
-        ((execution, "StepWork", KeepsFirst),),
+        (execution, "StepWork", KeepsFirst),
         live=Live(
             "the result of a step is committed before what the step wrote",
             "runs",
@@ -107,11 +109,10 @@ MUTANTS = (
             ("recorded the wrong steps",),
         ),
     ),
-    Mutant("steps-forgotten", "runs", ((local_runs, "Journal", ForgetsOnMoves),)),
-    Mutant(
+    _mutant("steps-forgotten", (local_runs, "Journal", ForgetsOnMoves)),
+    _mutant(
         "last-step-forgotten",
-        "runs",
-        ((local_runs, "Journal", ForgetsTheLast),),
+        (local_runs, "Journal", ForgetsTheLast),
         live=Live(
             "the next host of a run does not see the step that ended last",
             "runs",

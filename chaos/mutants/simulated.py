@@ -9,11 +9,12 @@ import asyncio
 import random
 import zlib
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from quorate.chaos.mutants.agents import FEW
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import mutant
 from quorate.chaos.mutants.raft import with_driver
 from quorate.chaos.virtual import disk, machine, network
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
@@ -239,13 +240,14 @@ def keeps_its_actor(disk: MachineDisk, rng: Any) -> None:
         disk.stores_log = DiskImage({"log": {}, "meta": {IDENTITY: log.tables["meta"][IDENTITY]}})
 
 
+_mutant = partial(mutant, "group")
+
 MUTANTS = (
-    Mutant("S5", "group", (with_driver(AppliesAgain), (disk, "MachineState", RaisingState))),
-    Mutant(
+    _mutant("S5", with_driver(AppliesAgain), (disk, "MachineState", RaisingState)),
+    _mutant(
         "F2",
-        "group",
-        ((disk, "Journal", CopiesKeepTheirVote),),
-        {
+        (disk, "Journal", CopiesKeepTheirVote),
+        world={
             "kinds": ("put_back", "isolate_leader", "kill"),
             "all_kinds": True,
             "per_s": 2.0,
@@ -253,26 +255,24 @@ MUTANTS = (
             "seconds": 15.0,
         },
     ),
-    Mutant("S6", "group", ((machine, "VirtualFolder", ThrowsItsJournalAway),)),
-    Mutant("S7", "group", ((disk, "Journal", UnboundedCommit),)),
-    Mutant("S8", "group", ((disk, "MachineState", SnapshotsInMemory),)),
-    Mutant("S13", "group", ((network, "Lanes", WrongLastLanes),)),
-    Mutant("S14", "group", ((Link, "on_room", forget_to_flush),)),
-    Mutant(
-        "S15",
-        "group",
-        ((commands, "encode_batch", encode_newer), (machine, "VirtualFolder", MixedVersions)),
+    _mutant("S6", (machine, "VirtualFolder", ThrowsItsJournalAway)),
+    _mutant("S7", (disk, "Journal", UnboundedCommit)),
+    _mutant("S8", (disk, "MachineState", SnapshotsInMemory)),
+    _mutant("S13", (network, "Lanes", WrongLastLanes)),
+    _mutant("S14", (Link, "on_room", forget_to_flush)),
+    _mutant(
+        "S15", (commands, "encode_batch", encode_newer), (machine, "VirtualFolder", MixedVersions)
     ),
-    Mutant(
-        "clock-sleeps-with-its-machine",
+    mutant(
         "agents",
-        (
-            (Incarnation, "pause", sleep),
-            (Incarnation, "resume", wake_up),
-            (Incarnation, "monotonic", counted),
-        ),
-        {**FEW, "drift": 0.0, "kinds": ("pause",), "per_s": 2.0},
+        "clock-sleeps-with-its-machine",
+        (Incarnation, "pause", sleep),
+        (Incarnation, "resume", wake_up),
+        (Incarnation, "monotonic", counted),
+        world={**FEW, "drift": 0.0, "kinds": ("pause",), "per_s": 2.0},
     ),
-    Mutant("resolver-not-deterministic", "stores", ((settings, "merge_of", marked),)),
-    Mutant("dot-reused", "stores", ((MachineDisk, "wipe", keeps_its_actor),), {"kinds": ("wipe",)}),
+    mutant("stores", "resolver-not-deterministic", (settings, "merge_of", marked)),
+    mutant(
+        "stores", "dot-reused", (MachineDisk, "wipe", keeps_its_actor), world={"kinds": ("wipe",)}
+    ),
 )

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.mutants.mutant import NO_SUBJECT, REMOVING, Live, Mutant
+from quorate.chaos.mutants.mutant import REMOVING, Live, live_only, mutant
 from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
@@ -305,11 +305,12 @@ SHORT_LOGS = partial(ReplicaConfig, flush_s=0.5, retained_records_max=4)
 """Forces a returning host to compare whole states."""
 
 
+_mutant = partial(mutant, "stores")
+
 MUTANTS = (
-    Mutant(
+    _mutant(
         "no-read-your-writes",
-        "stores",
-        ((StoreReplica, "covers", covers_anything),),
+        (StoreReplica, "covers", covers_anything),
         live=Live(
             "a host answers session reads locally, ignoring the session token",
             "sessions",
@@ -318,11 +319,10 @@ MUTANTS = (
             name="session-token-ignored",
         ),
     ),
-    Mutant(
+    _mutant(
         "token-ignored-on-forward",
-        "stores",
-        ((Forward, "read", forgetful_read),),
-        {"hosts": 5, **CUT_OFF},
+        (Forward, "read", forgetful_read),
+        world={"hosts": 5, **CUT_OFF},
         live=Live(
             "a read that is forwarded to an owner does not carry the session token",
             "sessions",
@@ -331,127 +331,104 @@ MUTANTS = (
             name="session-token-not-forwarded",
         ),
     ),
-    Mutant("fresh-by-heartbeat", "stores", ((Freshness, "fresh_at", fresh_by_heartbeat),), CUT_OFF),
-    Mutant("hint-dropped", "stores", ((ReplicaParts, "_on_flushed", drops_hints),)),
-    Mutant("ack-before-sync", "stores", ((ReplicaParts, "_before_commit", acks_before_sync),)),
-    Mutant(
+    _mutant("fresh-by-heartbeat", (Freshness, "fresh_at", fresh_by_heartbeat), world=CUT_OFF),
+    _mutant("hint-dropped", (ReplicaParts, "_on_flushed", drops_hints)),
+    _mutant("ack-before-sync", (ReplicaParts, "_before_commit", acks_before_sync)),
+    _mutant(
         "push-before-sync",
-        "stores",
-        (
-            (ReplicaParts, "_before_commit", pushes_before_sync),
-            (ReplicaParts, "_pump", pumps_everything),
-        ),
+        (ReplicaParts, "_before_commit", pushes_before_sync),
+        (ReplicaParts, "_pump", pumps_everything),
     ),
-    Mutant(
+    _mutant(
         "applied-over-a-gap",
-        "stores",
-        ((UpdateReceiver, "_take", takes_gaps), (ReplicaParts, "on_peer", loses_its_place)),
+        (UpdateReceiver, "_take", takes_gaps),
+        (ReplicaParts, "on_peer", loses_its_place),
     ),
-    Mutant(
+    _mutant(
         "long-update-uncut",
-        "stores",
-        ((ReplicaParts, "__init__", uncut),),
-        {"texts": 1, "dead_after_s": 60.0},
+        (ReplicaParts, "__init__", uncut),
+        world={"texts": 1, "dead_after_s": 60.0},
     ),
-    Mutant("parts-forgotten", "stores", ((UpdateAssembler, "take", last_part_only),), {"texts": 1}),
-    Mutant(
+    _mutant("parts-forgotten", (UpdateAssembler, "take", last_part_only), world={"texts": 1}),
+    _mutant(
         "long-state-cut-short",
-        "stores",
-        ((StoreReplica, "part", first_part_only),),
-        {"texts": 2, **LOST_DISKS},
+        (StoreReplica, "part", first_part_only),
+        world={"texts": 2, **LOST_DISKS},
     ),
-    Mutant(
-        "collected-early",
-        "stores",
-        ((Collector, "cut", cuts_early), (StateMerger, "adopt", adopts_nothing)),
+    _mutant(
+        "collected-early", (Collector, "cut", cuts_early), (StateMerger, "adopt", adopts_nothing)
     ),
-    Mutant("absent-member-ignored", "partitions", ((Collector, "cut", cuts_without_the_absent),)),
-    Mutant(
+    mutant("partitions", "absent-member-ignored", (Collector, "cut", cuts_without_the_absent)),
+    _mutant(
         "context-dropped",
-        "stores",
-        (
-            (StateMerger, "_join_register", joins_without_context),
-            (StateMerger, "apply_all", applies_one_by_one),
-        ),
+        (StateMerger, "_join_register", joins_without_context),
+        (StateMerger, "apply_all", applies_one_by_one),
     ),
-    Mutant("range-skipped", "stores", ((Exchange, "start", starts_half),)),
-    Mutant(
+    _mutant("range-skipped", (Exchange, "start", starts_half)),
+    _mutant(
         "copy-keeps-its-name",
-        "stores",
-        ((ReplicaParts, "__init__", unmarked), (ActorSelector, "_all_vouched", vouches_for_itself)),
-        {**LOST_DISKS, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
+        (ReplicaParts, "__init__", unmarked),
+        (ActorSelector, "_all_vouched", vouches_for_itself),
+        world={**LOST_DISKS, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
     ),
-    Mutant("ownership-union", "mixed", ((StoreParts, "__init__", ready_under_any_count),)),
-    Mutant(
+    mutant("mixed", "ownership-union", (StoreParts, "__init__", ready_under_any_count)),
+    live_only(
         "bounded-without-a-bound",
-        NO_SUBJECT,
-        ((components, "Freshness", AlwaysFresh),),
-        live=Live(
-            "a bounded read ignores its staleness bound",
-            "staleness",
-            "halves",
-            ("too-old", "too-far-behind", "behind"),
-        ),
+        (components, "Freshness", AlwaysFresh),
+        description="a bounded read ignores its staleness bound",
+        workload="staleness",
+        nemesis="halves",
+        finds=("too-old", "too-far-behind", "behind"),
     ),
-    Mutant(
+    live_only(
         "hint-dropped",
-        NO_SUBJECT,
-        ((components, "UpdateSender", ForgetsTheAbsent), (UpdateReceiver, "_take", takes_gaps)),
-        live=Live(
-            "updates that a host missed while unreachable are never sent, and it ignores the gap",
-            "sessions",
-            "halves",
-            ("diverged", "lost", "read-your-writes", "monotonic-reads"),
-        ),
+        (components, "UpdateSender", ForgetsTheAbsent),
+        (UpdateReceiver, "_take", takes_gaps),
+        description="updates that a host missed while unreachable are never sent, and it ignores the gap",
+        workload="sessions",
+        nemesis="halves",
+        finds=("diverged", "lost", "read-your-writes", "monotonic-reads"),
     ),
-    Mutant(
+    live_only(
         "updates-skipped",
-        NO_SUBJECT,
-        ((components, "UpdateSender", SkipsSome), (UpdateReceiver, "_take", takes_gaps)),
-        live=Live(
-            "every twentieth replication message is empty, and the receiver ignores the gap",
-            "sessions",
-            "none",
-            ("diverged", "lost", "read-your-writes", "monotonic-reads"),
-        ),
+        (components, "UpdateSender", SkipsSome),
+        (UpdateReceiver, "_take", takes_gaps),
+        description="every twentieth replication message is empty, and the receiver ignores the gap",
+        workload="sessions",
+        finds=("diverged", "lost", "read-your-writes", "monotonic-reads"),
     ),
-    Mutant(
+    live_only(
         "tombstone-collected-early",
-        NO_SUBJECT,
-        ((Collector, "cut", cuts_early), (store_components, "ReplicaConfig", SHORT_LOGS)),
-        live=Live(
-            "a tombstone is collected before every owner has it",
-            REMOVING,
-            "halves",
-            ("resurrected", "diverged"),
-        ),
+        (Collector, "cut", cuts_early),
+        (store_components, "ReplicaConfig", SHORT_LOGS),
+        description="a tombstone is collected before every owner has it",
+        workload=REMOVING,
+        nemesis="halves",
+        finds=("resurrected", "diverged"),
     ),
-    Mutant(
+    live_only(
         "counter-merged-by-max",
-        NO_SUBJECT,
-        ((PnCounter, "merge_wire", _slowly), (PnCounter, "same_dot", _larger)),
-        live=Live(
-            "two versions of a writer's count are merged by taking the larger",
-            "crdts",
-            "none",
-            ("diverged", "lost", "counter"),
-        ),
+        (PnCounter, "merge_wire", _slowly),
+        (PnCounter, "same_dot", _larger),
+        description="two versions of a writer's count are merged by taking the larger",
+        workload="crdts",
+        finds=("diverged", "lost", "counter"),
     ),
-    Mutant(
+    live_only(
         "stores-dropped-at-start",
-        NO_SUBJECT,
-        ((folder, "StoreFolder", EmptiedFolder),),
-        live=Live("a host loses its stores when it restarts", "crdts", "restart-all", ("lost",)),
+        (folder, "StoreFolder", EmptiedFolder),
+        description="a host loses its stores when it restarts",
+        workload="crdts",
+        nemesis="restart-all",
+        finds=("lost",),
     ),
-    Mutant(
+    live_only(
         "store-acknowledges-before-fsync",
-        NO_SUBJECT,
-        ((ReplicaParts, "_before_commit", acks_before_sync), (components, "RedoLog", LateLog)),
-        live=Live(
-            "a store's update is acknowledged up to half a second before it is on disk",
-            "crdts",
-            "restart-all",
-            ("lost",),
-        ),
+        (ReplicaParts, "_before_commit", acks_before_sync),
+        (components, "RedoLog", LateLog),
+        description="a store's update is acknowledged up to half a second before it is on disk",
+        workload="crdts",
+        nemesis="restart-all",
+        finds=("lost",),
     ),
 )

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from quorate.chaos.mutants.messages import SettlesLater
 from quorate.chaos.mutants.mutant import (
     Live,
-    Mutant,
+    mutant,
 )
 from quorate.hosts.agents import components
 from quorate.hosts.topics import topics
@@ -62,23 +63,21 @@ SHORT: dict[str, Any] = {"seconds": 1.0, "hosts": 3}
 KILLS: dict[str, Any] = {"seconds": 3.0, "hosts": 3, "kinds": ("kill",), "per_s": 3.0}
 
 
+_mutant = partial(mutant, "topics")
+
 MUTANTS = (
-    Mutant("topic-cursor-too-short", "topics", ((topics, "Reader", ShortCursor),), SHORT),
-    Mutant(
+    _mutant("topic-cursor-too-short", (topics, "Reader", ShortCursor), world=SHORT),
+    _mutant(
         "topic-watch-skips",
-        "topics",
-        ((topics, "Reader", Skips),),
-        SHORT,
+        (topics, "Reader", Skips),
+        world=SHORT,
         live=Live("a watch jumps to the end", "topics", "none", ("missed what",)),
     ),
-    Mutant(
-        "topic-forgotten-at-start", "topics", ((topics, "UnsequencedMessages", Forgets),), KILLS
-    ),
-    Mutant(
+    _mutant("topic-forgotten-at-start", (topics, "UnsequencedMessages", Forgets), world=KILLS),
+    _mutant(
         "topic-done-when-left",
-        "topics",
-        ((topics, "Member", DoneWhenLeft),),
-        SHORT,
+        (topics, "Member", DoneWhenLeft),
+        world=SHORT,
         live=Live(
             "a message that its consumer abandons counts as done",
             "topics",
@@ -86,14 +85,11 @@ MUTANTS = (
             ("never processed",),
         ),
     ),
-    Mutant(
+    _mutant(
         "topic-before-the-commit",
-        "topics",
-        ((topics, "Publisher", LeavesEarly),),
-        SHORT,
+        (topics, "Publisher", LeavesEarly),
+        world=SHORT,
         live=Live("a turn publishes before it commits", "topics", "none", ("rolled",)),
     ),
-    Mutant(
-        "topic-settled-later", "topics", ((components, "DurableMessages", SettlesLater),), KILLS
-    ),
+    _mutant("topic-settled-later", (components, "DurableMessages", SettlesLater), world=KILLS),
 )
