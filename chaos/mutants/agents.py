@@ -248,7 +248,7 @@ class StaysUnasked(MigrationSource):
     """The source resumes the agent once the target has the checkpoint."""
 
     async def _bind(self, record: AgentRecord, row: HostRow, until: float) -> AgentRecord:
-        activation = self._activations.here.get(record.name)
+        activation = self.activations.here.get(record.name)
         if activation is not None:
             activation.take_back()
             activation.resume()
@@ -366,7 +366,7 @@ MUTANTS = (
         "agent-epoch-not-checked",
         (components, "HostLease", LeaseIgnored),
         (machine, "AgentCommit", Unfenced),
-        description="a host ignores its lease, and the group does not check the epoch of its commits",
+        bug="a host ignores its lease, and the group does not check the epoch of its commits",
         workload=TELLERS,
         nemesis="pause",
         finds=("lost-turn", "stale-turn"),
@@ -375,7 +375,7 @@ MUTANTS = (
         "agent-messages-heard-twice",
         (components, "Outbox", SendsTwice),
         (components, "Inbox", HearsAgain),
-        description="messages are sometimes sent twice, and are not deduplicated",
+        bug="messages are sometimes sent twice, and are not deduplicated",
         workload="queue",
         finds=("handled-twice",),
     ),
@@ -383,7 +383,7 @@ MUTANTS = (
         "agent-order-not-kept",
         (components, "Outbox", Overtaken),
         (components, "Inbox", HearsAgain),
-        description="a message is sometimes overtaken by later ones, and is still accepted",
+        bug="a message is sometimes overtaken by later ones, and is still accepted",
         workload="queue",
         finds=("out-of-order",),
     ),

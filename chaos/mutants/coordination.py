@@ -110,7 +110,7 @@ MUTANTS = (
     live_only(
         "lease-kept-beyond-its-end",
         (leases, "LeaseHold", HeldForEver),
-        description="a holder trusts its lease until the group reports that it has expired",
+        bug="a holder trusts its lease until the group reports that it has expired",
         workload=HOLDING,
         nemesis="isolate",
         finds=("two-holders",),
@@ -118,7 +118,7 @@ MUTANTS = (
     live_only(
         "lease-ended-early",
         (lease_keeper, "LeaseClock", EndsEarly),
-        description="the leader expires leases early",
+        bug="the leader expires leases early",
         workload=HOLDING,
         nemesis="isolate",
         finds=("two-holders",),

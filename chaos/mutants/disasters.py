@@ -48,7 +48,7 @@ def no_counts(_: BackupJob) -> dict[str, int]:
 
 def resumes_at_once(vouching: Any, head: int, logged: int) -> None:
     """A restarted host continues as its previous actor, whatever its peers have of that actor."""
-    vouching._writer.begin(vouching._identity.actor, head, logged)
+    vouching.writer.begin(vouching.identity.actor, head, logged)
 
 
 def ignores_peers(*_: object) -> None:

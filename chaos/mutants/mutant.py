@@ -88,12 +88,12 @@ def mutant(
 def live_only(
     name: str,
     *changes: Change,
-    description: str,
+    bug: str,
     workload: str,
     nemesis: str = "none",
     finds: tuple[str, ...],
     settings: Mapping[str, Any] | None = None,
 ) -> Mutant:
-    """Declare a bug that only a test on real processes must detect. See `Live`."""
-    test = Live(description, workload, nemesis, finds, settings or {})
+    """Declare a bug that only a test on real processes must detect. `bug` describes it."""
+    test = Live(bug, workload, nemesis, finds, settings or {})
     return Mutant(name, NO_SUBJECT, changes, live=test)

@@ -385,7 +385,7 @@ MUTANTS = (
         "deposed-leader-reads",
         with_part(NeverDoubts),
         with_driver(AsksNobody),
-        description="a leader answers reads without confirming a quorum, and never steps down",
+        bug="a leader answers reads without confirming a quorum, and never steps down",
         workload="register",
         nemesis="isolate-leader",
         finds=STALE,
@@ -393,7 +393,7 @@ MUTANTS = (
     live_only(
         "reads-what-is-here",
         with_driver(ReadsWhatIsHere),
-        description="every host answers linearizable reads from what it has applied",
+        bug="every host answers linearizable reads from what it has applied",
         workload="register",
         nemesis="slow",
         finds=STALE,
@@ -401,7 +401,7 @@ MUTANTS = (
     live_only(
         "commits-alone",
         with_part(CommitsAlone),
-        description="the leader commits entries that are only on its own disk",
+        bug="the leader commits entries that are only on its own disk",
         workload="register",
         nemesis="isolate-leader",
         finds=(*LOST_WRITE, CONFLICT),
@@ -409,7 +409,7 @@ MUTANTS = (
     live_only(
         "forgets-the-vote",
         with_part(ForgetsTheVote),
-        description="a host votes for two candidates in one term",
+        bug="a host votes for two candidates in one term",
         workload="register",
         nemesis="slow+isolate-leader",
         finds=(*LOST_WRITE, "two leaders", "both lead"),
@@ -419,7 +419,7 @@ MUTANTS = (
         "acknowledges-before-fsync",
         (folder, "Journal", LateJournal),
         NO_STATE_FLUSH,
-        description="the journal reports entries as durable up to half a second before they are",
+        bug="the journal reports entries as durable up to half a second before they are",
         workload="register",
         nemesis="restart-all",
         finds=LOST_WRITE,
@@ -427,7 +427,7 @@ MUTANTS = (
     live_only(
         "folder-dropped-at-start",
         (folder, "make_folder", emptied),
-        description="a host restarts with an empty data folder, and still votes",
+        bug="a host restarts with an empty data folder, and still votes",
         workload="register",
         nemesis="restart-all",
         finds=LOST_WRITE,

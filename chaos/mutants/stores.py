@@ -112,7 +112,7 @@ def pushes_before_sync(replica: StoreReplica) -> None:
 
 def takes_gaps(incoming: Any, peer: str, body: bytes, batch: Any, *, again: bool) -> bool:
     """A batch that follows a gap is accepted."""
-    knowledge = incoming._knowledge
+    knowledge = incoming.knowledge
     seen = knowledge.seen
     if batch.actor in knowledge.actors and batch.prev > seen.get(batch.actor, 0):
         seen[batch.actor] = batch.prev
@@ -206,15 +206,15 @@ join_register: Any = vars(StateMerger)["_join_register"]
 
 def cuts_early(collector: Any) -> Vector:
     """Tombstones are collected as soon as this host has them, and no record of them is kept."""
-    return dict(collector._knowledge.applied)
+    return dict(collector.knowledge.applied)
 
 
 def cuts_without_the_absent(collector: Any) -> Vector:
     """Tombstones are collected without waiting for members that have left the ring."""
-    ring, host = collector._key_owners.ring, collector._host_id
+    ring, host = collector.key_owners.ring, collector.host_id
     if ring is None or ring.before is not None or host not in ring.hosts:
         return {}
-    return collector._knowledge.stable(host, ring.hosts, ring.epoch)
+    return collector.knowledge.stable(host, ring.hosts, ring.epoch)
 
 
 def adopts_nothing(merger: StateMerger, cut: Vector) -> None:
@@ -375,7 +375,7 @@ MUTANTS = (
     live_only(
         "bounded-without-a-bound",
         (components, "Freshness", AlwaysFresh),
-        description="a bounded read ignores its staleness bound",
+        bug="a bounded read ignores its staleness bound",
         workload="staleness",
         nemesis="halves",
         finds=("too-old", "too-far-behind", "behind"),
@@ -384,7 +384,7 @@ MUTANTS = (
         "hint-dropped",
         (components, "UpdateSender", ForgetsTheAbsent),
         (UpdateReceiver, "_take", takes_gaps),
-        description="updates that a host missed while unreachable are never sent, and it ignores the gap",
+        bug="updates that a host missed while unreachable are never sent, and it ignores the gap",
         workload="sessions",
         nemesis="halves",
         finds=("diverged", "lost", "read-your-writes", "monotonic-reads"),
@@ -393,7 +393,7 @@ MUTANTS = (
         "updates-skipped",
         (components, "UpdateSender", SkipsSome),
         (UpdateReceiver, "_take", takes_gaps),
-        description="every twentieth replication message is empty, and the receiver ignores the gap",
+        bug="every twentieth replication message is empty, and the receiver ignores the gap",
         workload="sessions",
         finds=("diverged", "lost", "read-your-writes", "monotonic-reads"),
     ),
@@ -401,7 +401,7 @@ MUTANTS = (
         "tombstone-collected-early",
         (Collector, "cut", cuts_early),
         (store_components, "ReplicaConfig", SHORT_LOGS),
-        description="a tombstone is collected before every owner has it",
+        bug="a tombstone is collected before every owner has it",
         workload=REMOVING,
         nemesis="halves",
         finds=("resurrected", "diverged"),
@@ -410,14 +410,14 @@ MUTANTS = (
         "counter-merged-by-max",
         (PnCounter, "merge_wire", _slowly),
         (PnCounter, "same_dot", _larger),
-        description="two versions of a writer's count are merged by taking the larger",
+        bug="two versions of a writer's count are merged by taking the larger",
         workload="crdts",
         finds=("diverged", "lost", "counter"),
     ),
     live_only(
         "stores-dropped-at-start",
         (folder, "StoreFolder", EmptiedFolder),
-        description="a host loses its stores when it restarts",
+        bug="a host loses its stores when it restarts",
         workload="crdts",
         nemesis="restart-all",
         finds=("lost",),
@@ -426,7 +426,7 @@ MUTANTS = (
         "store-acknowledges-before-fsync",
         (ReplicaParts, "_before_commit", acks_before_sync),
         (components, "RedoLog", LateLog),
-        description="a store's update is acknowledged up to half a second before it is on disk",
+        bug="a store's update is acknowledged up to half a second before it is on disk",
         workload="crdts",
         nemesis="restart-all",
         finds=("lost",),

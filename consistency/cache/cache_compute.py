@@ -7,6 +7,7 @@ is removed or queued for removal. Other callers therefore never wait for a dead 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from inspect import isawaitable
 from typing import Any, NamedTuple
 
@@ -37,22 +38,17 @@ class Plan(NamedTuple):
     depends_on: tuple[DependencyKey, ...]
 
 
+@dataclass(eq=False, repr=False)
 class CacheComputations:
     """The computations of one cache on one host."""
 
-    def __init__(
-        self,
-        group: Group,
-        options: CacheOptions,
-        flights: CacheCommands,
-        reader: CacheReader,
-        stores: StoreKeyDependencies,
-    ) -> None:
-        self._group = group
-        self.options = options
-        self._flights = flights
-        self._reader = reader
-        self._stores = stores
+    group: Group
+    options: CacheOptions
+    flights: CacheCommands
+    reader: CacheReader
+    stores: StoreKeyDependencies
+
+    def __post_init__(self) -> None:
         self.counts = dict.fromkeys(("computed", "failed", "taken_over", "not_kept"), 0)
 
     async def compute(
@@ -63,15 +59,15 @@ class CacheComputations:
         Returns (False, None) if another caller started first or the lease was lost; the caller must
         then look again. `begun()` is called once the attempt to start has ended.
         """
-        lease = await self._flights.lease()
-        versions = await self._stores.snapshot(plan.depends_on)
-        seen = self._reader.seen_now(self._group.machine, plan.depends_on, versions)
-        flight = self._flights.new_flight()
-        self._flights.live.add(flight.id)
+        lease = await self.flights.lease()
+        versions = await self.stores.snapshot(plan.depends_on)
+        seen = self.reader.seen_now(self.group.machine, plan.depends_on, versions)
+        flight = self.flights.new_flight()
+        self.flights.live.add(flight.id)
         gone = False
         try:
             try:
-                started = await self._flights.take_off(
+                started = await self.flights.take_off(
                     key, flight, lease, lookup=lookup, depends_on=seen
                 )
             finally:
@@ -89,7 +85,7 @@ class CacheComputations:
                 gone = await self._tell_failure(key, flight, started, plan, seen, error)
                 raise
             # Deleting a new key again would later make the dependency look unchanged.
-            if seen and await self._stores.changed(seen):
+            if seen and await self.stores.changed(seen):
                 self.counts["not_kept"] += 1
             else:
                 gone = await self._land(key, started, entry)
@@ -97,9 +93,9 @@ class CacheComputations:
             return True, value
         finally:
             if gone:
-                self._flights.live.discard(flight.id)
+                self.flights.live.discard(flight.id)
             else:
-                self._flights.release_soon(key, flight)
+                self.flights.release_soon(key, flight)
 
     async def _run(self, fn: Compute, lease: Lease) -> Any:
         """Run the function; it is cancelled when the lease is lost."""
@@ -139,15 +135,15 @@ class CacheComputations:
         *,
         failed: bool = False,
     ) -> Entry:
-        life_s = ttl_s * (1 - self.options.jitter_ratio * self._group.rng.random())
-        at_ms, ttl_ms = self._reader.now_ms(), max(1, int(life_s * 1000))
-        host = self._group.host_id
+        life_s = ttl_s * (1 - self.options.jitter_ratio * self.group.rng.random())
+        at_ms, ttl_ms = self.reader.now_ms(), max(1, int(life_s * 1000))
+        host = self.group.host_id
         return Entry(encoded, failed, at_ms, ttl_ms, int(stale_s * 1000), host, tuple(seen))
 
     async def _land(self, key: str, started: Applied, entry: Entry) -> bool:
         """Try to store the entry. Return whether the computation's record is certainly removed."""
         try:
-            done = await self._flights.land(key, started.revision, entry)
+            done = await self.flights.land(key, started.revision, entry)
         except Unavailable:
             self.counts["not_kept"] += 1
             return False
@@ -169,10 +165,10 @@ class CacheComputations:
             if plan.error_ttl_s > 0:
                 encoded = codec.encode_value([kind, text])
                 entry = self._entry(encoded, plan.error_ttl_s, 0.0, seen, failed=True)
-                done = await self._flights.land(key, started.revision, entry)
+                done = await self.flights.land(key, started.revision, entry)
             else:
                 failure = Failure(flight.id, kind, text)
-                done = await self._flights.fail(key, started.revision, failure)
+                done = await self.flights.fail(key, started.revision, failure)
         except Unavailable:
             return False
         return done.held

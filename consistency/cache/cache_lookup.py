@@ -7,6 +7,7 @@ began. The caller has already waited for the read level.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from quorate.consistency.cache import records
@@ -35,27 +36,22 @@ class CacheLookup(NamedTuple):
     flight_revision: int
 
 
+@dataclass(eq=False, repr=False)
 class CacheReader:
     """Reads the records of one cache. `opened_at()` is the revision at which its watch began."""
 
-    def __init__(
-        self,
-        namespace: str,
-        index: Index,
-        clock: Clock,
-        now_ms: Callable[[], int],
-        opened_at: Callable[[], int],
-    ) -> None:
-        self._ns = namespace
-        self._index = index
-        self._clock = clock
-        self.now_ms = now_ms
-        self._opened_at = opened_at
+    namespace: str
+    index: Index
+    clock: Clock
+    now_ms: Callable[[], int]
+    opened_at: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self.outdated = 0
 
     def lookup(self, machine: Machine, key: str) -> CacheLookup:
-        entry_row = machine.kv_get(ENTRY_MARK + key, self._ns)
-        flight_row = machine.kv_get(FLIGHT_MARK + key, self._ns)
+        entry_row = machine.kv_get(ENTRY_MARK + key, self.namespace)
+        flight_row = machine.kv_get(FLIGHT_MARK + key, self.namespace)
         entry = None if entry_row is None else records.decode_bytes(entry_row.value)
         flight = None if flight_row is None else records.decode_bytes(flight_row.value)
         return CacheLookup(
@@ -79,10 +75,10 @@ class CacheReader:
 
     def age_s(self, key: str, entry: Entry, revision: int) -> float:
         """Return the entry's age in seconds. `index.py` explains which clock is used."""
-        known = self._index.get(key)
+        known = self.index.get(key)
         if known is not None and known.revision == revision:
-            return self._clock.monotonic() - known.born_at
-        if revision > self._opened_at():
+            return self.clock.monotonic() - known.born_at
+        if revision > self.opened_at():
             return 0.0  # just written; the watch has not delivered it yet
         return max(0.0, (self.now_ms() - entry.at_ms) / 1000)
 

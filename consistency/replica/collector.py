@@ -9,6 +9,7 @@ were collected. `StateMerger` uses it to reject old updates of collected keys.
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates, StoreStates
@@ -23,27 +24,21 @@ VAIN_KEYS_MAX = 500
 """A pass pauses after examining this many keys that it could not collect."""
 
 
+@dataclass(eq=False, repr=False)
 class Collector:
     """Collects the tombstones of one replica.
 
     `run` starts a pass, which continues in slices while it finds keys to collect.
     """
 
-    def __init__(
-        self,
-        host_id: str,
-        key_states: KeyStates,
-        merger: StateMerger,
-        knowledge: ReplicationProgress,
-        scheduler: Scheduler,
-        key_owners: KeyOwners,
-    ) -> None:
-        self._host_id = host_id
-        self._key_states = key_states
-        self._merger = merger
-        self._knowledge = knowledge
-        self._scheduler = scheduler
-        self._key_owners = key_owners
+    host_id: str
+    key_states: KeyStates
+    merger: StateMerger
+    knowledge: ReplicationProgress
+    scheduler: Scheduler
+    key_owners: KeyOwners
+
+    def __post_init__(self) -> None:
         self._todo: deque[tuple[StoreStates, str]] = deque()
         self._cut: Vector = {}
         self._marked = 0
@@ -60,17 +55,17 @@ class Collector:
         An absent member counts even after it has left the ring, because it still accepts writes,
         and a later delete must win over them when it returns.
         """
-        ring = self._key_owners.ring
-        if ring is None or ring.before is not None or self._host_id not in ring.hosts:
+        ring = self.key_owners.ring
+        if ring is None or ring.before is not None or self.host_id not in ring.hosts:
             return {}
-        members = (self._host_id, *self._key_owners.others())
-        return self._knowledge.stable(self._host_id, members, ring.epoch)
+        members = (self.host_id, *self.key_owners.others())
+        return self.knowledge.stable(self.host_id, members, ring.epoch)
 
     def run(self) -> None:
         """Resume the last pass, or start a new one if the cut or the candidates have changed."""
         if self._busy:
             return
-        stores = self._key_states.stores.values()
+        stores = self.key_states.stores.values()
         if not self._todo and any(held.candidates for held in stores):
             cut, marked = self.cut(), sum(held.marked for held in stores)
             if not cut or ((cut, marked) == (self._cut, self._marked) and not self._put_off):
@@ -92,14 +87,14 @@ class Collector:
             before = self.collected_keys
             if key not in held.candidates:
                 continue
-            if self._merger.is_complete(held, key):
+            if self.merger.is_complete(held, key):
                 self._collect(held, key)
             else:
                 self._put_off = True
             self._vain_keys += before == self.collected_keys
         if self._todo and self._vain_keys < VAIN_KEYS_MAX:
             self._busy = True
-            self._scheduler.call_soon(self._slice)
+            self.scheduler.call_soon(self._slice)
 
     def stop(self) -> None:
         self._stopped = True
@@ -109,22 +104,22 @@ class Collector:
         if state is None:
             held.not_collectable(key)
             return
-        cut = self._merger.known_of(held, key, self._cut)
+        cut = self.merger.known_of(held, key, self._cut)
         covered = state.covered_by(cut)
         if covered and state.is_dead:
-            if self._merger.pinned(held.definition.name, key):
+            if self.merger.pinned(held.definition.name, key):
                 self._put_off = True
                 return
-            self._merger.adopt(cut)  # before anything is removed
+            self.merger.adopt(cut)  # before anything is removed
             held.remove(key)
             self.collected_keys += 1
             return
         if isinstance(state, RegisterState):
             alive = [e for e in state.entries if e.value is not None]
             if covered and len(alive) < len(state.entries):
-                self._merger.adopt(cut)  # a tombstone beside siblings
+                self.merger.adopt(cut)  # a tombstone beside siblings
                 state.entries = alive
-                self._merger.changed(held, key, state, state.lsn)
+                self.merger.changed(held, key, state, state.lsn)
             return
         if not state.is_dead:
             held.not_collectable(key)

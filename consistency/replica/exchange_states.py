@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Absorbed
@@ -39,43 +40,29 @@ ABSORB_ENTRIES_MAX = 100_000
 GONE = "gone"
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class ExchangeStates:
     """The side of a replica that exchanges use."""
 
-    def __init__(
-        self,
-        *,
-        key_states: KeyStates,
-        merger: StateMerger,
-        unread: Quarantine,
-        knowledge: ReplicationProgress,
-        key_owners: KeyOwners,
-        freshness: Freshness,
-        writer: Writer,
-        log: RedoLog,
-        flusher: Flusher,
-        hlc: HybridClock,
-        scheduler: Scheduler,
-        now: Callable[[], float],
-        config: ReplicaConfig,
-        on_fresh: Callable[[], None],
-    ) -> None:
-        self._key_states = key_states
-        self._merger = merger
-        self._unread = unread
-        self._knowledge = knowledge
-        self._key_owners = key_owners
-        self._freshness = freshness
-        self._writer = writer
-        self._log = log
-        self._flusher = flusher
-        self._hlc = hlc
-        self._scheduler = scheduler
-        self._now = now
-        self._on_fresh = on_fresh
+    key_states: KeyStates
+    merger: StateMerger
+    unread: Quarantine
+    knowledge: ReplicationProgress
+    key_owners: KeyOwners
+    freshness: Freshness
+    writer: Writer
+    log: RedoLog
+    flusher: Flusher
+    hlc: HybridClock
+    scheduler: Scheduler
+    now: Callable[[], float]
+    config: ReplicaConfig
+    on_fresh: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._done: list[tuple[int, Callable[[], None]]] = []
         """(commit group, callback to run once that group is synced)"""
-        self._staging = StateAssembler(config.parts_bytes_max, config.silence_s)
+        self._staging = StateAssembler(self.config.parts_bytes_max, self.config.silence_s)
 
     def on_synced(self, group: int) -> None:
         """Run the callbacks that wait for commit groups up to `group`."""
@@ -86,8 +73,8 @@ class ExchangeStates:
         self, entry: list[Any], size_bytes: int, done: Callable[[Absorbed], None]
     ) -> None:
         """Buffer a part of a large state until the next `absorb` of its key."""
-        if self._staging.keep(entry, size_bytes, self._now()):
-            self._scheduler.call_soon(lambda: done(Absorbed()))
+        if self._staging.keep(entry, size_bytes, self.now()):
+            self.scheduler.call_soon(lambda: done(Absorbed()))
         else:
             self.absorb([entry], done)
 
@@ -101,7 +88,7 @@ class ExchangeStates:
         self.join_parts(self._staging.take(store, key))
 
     def join_old_parts(self) -> None:
-        self.join_parts(self._staging.take_old(self._now()))
+        self.join_parts(self._staging.take_old(self.now()))
 
     def absorb(self, entries: list[list[Any]], done: Callable[[Absorbed], None]) -> None:
         """Validate and merge states, and quarantine unreadable ones. Raises `UsageError`."""
@@ -126,32 +113,32 @@ class ExchangeStates:
             if not isinstance(state, dict):
                 stamp_max = max(stamp_max, state.stamp)
         try:
-            self._hlc.observe(stamp_max)
+            self.hlc.observe(stamp_max)
         except ClockAhead as error:
             text = str(error)
-            self._scheduler.call_soon(lambda: done(Absorbed(0, [], {}, text)))
+            self.scheduler.call_soon(lambda: done(Absorbed(0, [], {}, text)))
             return
-        group, changed = self._log.group, 0
+        group, changed = self.log.group, 0
         gone: list[tuple[str, str]] = []
         logged: list[list[Any]] = []
         for entry, error in unread:
-            if self._unread.keep(entry[0], entry[1], 0, entry[2], error):
+            if self.unread.keep(entry[0], entry[1], 0, entry[2], error):
                 logged.append(entry)
         for entry, state in taken:
             name, key, _ = entry
-            if not isinstance(state, dict) and self._merger.is_dead(name, key, state):
+            if not isinstance(state, dict) and self.merger.is_dead(name, key, state):
                 gone.append((name, key))
             elif self.join(name, key, state, group):
                 changed += 1
                 logged.append(entry)
             if isinstance(state, dict) and self._can_adopt(state):
                 # so that a host with a stale copy cannot resurrect the key
-                self._merger.adopt(state)
+                self.merger.adopt(state)
         result = Absorbed(changed, gone, self._cut_of(gone), None)
         if logged:
             for together in [[one] for one in logged] if has_parts else [logged]:
-                self._log.append(batches.encode_states(together))
-            self._flusher.plan()
+                self.log.append(batches.encode_states(together))
+            self.flusher.plan()
         self.barrier(lambda: done(result))  # states that were already here may also be unsynced
 
     def _can_adopt(self, cut: Vector) -> bool:
@@ -159,56 +146,56 @@ class ExchangeStates:
 
         With an outdated ring it may not: peers already leave out the keys that it no longer owns.
         """
-        knowledge = self._knowledge
-        return self._key_owners.epoch >= knowledge.newest_epoch and knowledge.covers(cut)
+        knowledge = self.knowledge
+        return self.key_owners.epoch >= knowledge.newest_epoch and knowledge.covers(cut)
 
     def _cut_of(self, gone: list[tuple[str, str]]) -> Vector:
         """Return the part of this host's cut that is valid for all of these keys."""
-        cut = self._merger.collected
+        cut = self.merger.collected
         for name, key in gone:
-            held = self._key_states.store(name)
-            cut = self._merger.known_of(held, key, cut)
+            held = self.key_states.store(name)
+            cut = self.merger.known_of(held, key, cut)
         return dict(cut)
 
     def barrier(self, done: Callable[[], None]) -> None:
         """Call `done()` asynchronously, once everything that is now in memory is synced."""
-        self._writer.close_batch()
-        if self._log.idle:
-            self._scheduler.call_soon(done)
+        self.writer.close_batch()
+        if self.log.idle:
+            self.scheduler.call_soon(done)
         else:
-            self._done.append((self._log.last_group, done))
+            self._done.append((self.log.last_group, done))
 
     def replay(self, name: str, key: str, wire: Any) -> None:
         """Merge a state from the log during recovery."""
         try:
             self.join(name, key, state_or_cut(wire), 0)
         except UsageError as error:
-            self._unread.keep(name, key, 0, wire, error)
+            self.unread.keep(name, key, 0, wire, error)
 
     def join(self, name: str, key: str, state: KeyState | Vector, group: int) -> bool:
-        merger = self._merger
+        merger = self.merger
         if isinstance(state, dict):
             return merger.drop_dead(name, key, state, group)
-        self._knowledge.saw_ahead(seen_by(state))
+        self.knowledge.saw_ahead(seen_by(state))
         return merger.join_state(name, key, state, group)
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
-        knowledge, group = self._knowledge, self._log.group
+        knowledge, group = self.knowledge, self.log.group
         notification = {
             actor: seq
             for actor, seq in vector.items()
-            if actor != self._writer.actor and seq > knowledge.seen.get(actor, 0)
+            if actor != self.writer.actor and seq > knowledge.seen.get(actor, 0)
         }
         if not notification:
-            self._scheduler.call_soon(done)
+            self.scheduler.call_soon(done)
             return
         for actor, seq in notification.items():
             knowledge.saw(actor, seq, group)
-        self._log.append(batches.encode_advance(notification))
+        self.log.append(batches.encode_advance(notification))
         self._done.append((group, done))
-        self._freshness.on_seen()
-        self._on_fresh()
+        self.freshness.on_seen()
+        self.on_fresh()
 
 
 def state_or_cut(wire: Any) -> KeyState | Vector:

@@ -11,7 +11,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Any
 
@@ -57,6 +57,7 @@ class Mark:
         return cls(group, head, applied, collected, actors, known)
 
 
+@dataclass(eq=False, repr=False)
 class Flusher:
     """Schedules and runs the flushes of one replica.
 
@@ -64,24 +65,16 @@ class Flusher:
     its end. `on_flushed(group)` is called after the commit.
     """
 
-    def __init__(
-        self,
-        key_states: KeyStates,
-        scheduler: Scheduler,
-        config: ReplicaConfig,
-        *,
-        snapshot: Callable[[], Mark],
-        complete: Callable[[Mark], None],
-        on_flushed: Callable[[int], None],
-        on_fatal: Callable[[Exception], None],
-    ) -> None:
-        self._key_states = key_states
-        self._scheduler = scheduler
-        self._config = config
-        self._snapshot = snapshot
-        self._complete = complete
-        self._on_flushed = on_flushed
-        self._on_fatal = on_fatal
+    key_states: KeyStates
+    scheduler: Scheduler
+    config: ReplicaConfig
+    _: KW_ONLY
+    snapshot: Callable[[], Mark]
+    complete: Callable[[Mark], None]
+    on_flushed: Callable[[int], None]
+    on_fatal: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
         self._running = False
         self._stopped = False
         self._callbacks: list[Done] = []
@@ -95,10 +88,10 @@ class Flusher:
         """Schedule a flush within `flush_s`, or start one now if many keys have changed."""
         if self._stopped or self._running:
             return
-        if self._key_states.dirty_keys >= self._config.flush_keys:
+        if self.key_states.dirty_keys >= self.config.flush_keys:
             self.flush(None)
         elif self._timer is None:
-            self._timer = self._scheduler.call_later(self._config.flush_s, self._on_timer)
+            self._timer = self.scheduler.call_later(self.config.flush_s, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -118,36 +111,36 @@ class Flusher:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        mark = self._snapshot()
-        for held in self._key_states.stores.values():
+        mark = self.snapshot()
+        for held in self.key_states.stores.values():
             held.begin_flush()
         self._slice(mark)
 
     def _slice(self, mark: Mark) -> None:
         if self._stopped:
             return
-        left = self._config.flush_slice_keys
-        for held in self._key_states.stores.values():
+        left = self.config.flush_slice_keys
+        for held in self.key_states.stores.values():
             left -= held.settle_some(left)
-        if not any(held.flushing for held in self._key_states.stores.values()):
+        if not any(held.flushing for held in self.key_states.stores.values()):
             self.write(mark)
-            self._key_states.disk.flush(partial(self._on_committed, mark))
+            self.key_states.disk.flush(partial(self._on_committed, mark))
         elif self._is_urgent():
-            self._scheduler.call_soon(partial(self._slice, mark))
+            self.scheduler.call_soon(partial(self._slice, mark))
         else:
             # A strong write takes many loop iterations, and must not wait for a slice in each.
-            self._scheduler.call_later(self._config.flush_pause_s, partial(self._slice, mark))
+            self.scheduler.call_later(self.config.flush_pause_s, partial(self._slice, mark))
 
     def _is_urgent(self) -> bool:
-        backlog = self._key_states.unsettled_keys
-        return bool(self._callbacks) or self._again or backlog >= self._config.flush_keys
+        backlog = self.key_states.unsettled_keys
+        return bool(self._callbacks) or self._again or backlog >= self.config.flush_keys
 
     def write(self, mark: Mark) -> None:
         """Write the last records of a flush: the Merkle pages and the mark."""
-        for held in self._key_states.stores.values():
+        for held in self.key_states.stores.values():
             held.save_pages()
-        self._complete(mark)
-        self._key_states.disk.put(META, MARK, mark.encode())
+        self.complete(mark)
+        self.key_states.disk.put(META, MARK, mark.encode())
 
     def _on_committed(self, mark: Mark, error: Exception | None) -> None:
         if self._stopped:
@@ -156,13 +149,13 @@ class Flusher:
         if error is None:
             self.flushed_group = mark.group
             self._counts["flushes"] += 1
-            for held in self._key_states.stores.values():
+            for held in self.key_states.stores.values():
                 held.forget_clean()
-            self._on_flushed(mark.group)
+            self.on_flushed(mark.group)
         elif isinstance(error, StorageFull):
             self._counts["full"] += 1
         else:
-            self._on_fatal(error)
+            self.on_fatal(error)
         callbacks, self._callbacks = self._callbacks, []
         for done in callbacks:
             done(error)
@@ -173,12 +166,12 @@ class Flusher:
                 self.flush(done)
             if not waiting:
                 self.plan()
-        elif error is not None or self._key_states.dirty_keys:
+        elif error is not None or self.key_states.dirty_keys:
             self.plan()
 
     def load(self, name: bytes) -> Any:
         """Return the value that `save` stored under `name`, or None."""
-        body = self._key_states.disk.get(META, name)
+        body = self.key_states.disk.get(META, name)
         return None if body is None else codec.loads(body)
 
     def save(self, name: bytes, plain: Any, done: Callable[[], None]) -> None:
@@ -188,30 +181,30 @@ class Flusher:
             if error is None:
                 done()
             elif not self._stopped:  # the disk is full, which the log reports
-                self._scheduler.call_later(self._config.flush_s, partial(self.flush, flushed))
+                self.scheduler.call_later(self.config.flush_s, partial(self.flush, flushed))
 
-        self._key_states.disk.put(META, name, codec.dumps(plain))
+        self.key_states.disk.put(META, name, codec.dumps(plain))
         self.flush(flushed)
 
     def at_once(self, done: Done) -> None:
         """Flush a point-in-time snapshot, by encoding all changed states in one loop iteration."""
-        disk = self._key_states.disk
+        disk = self.key_states.disk
         if disk.flushing:
             disk.flush(lambda error: self.at_once(done) if error is None else done(error))
             return
-        mark = self._snapshot()
-        for held in self._key_states.stores.values():
+        mark = self.snapshot()
+        for held in self.key_states.stores.values():
             held.settle_all()
         self.write(mark)
         disk.flush(done)
 
     def blocking(self) -> None:
         """Flush synchronously at shutdown. Raises `StorageFull` or `StorageFailed`."""
-        mark = self._snapshot()
-        for held in self._key_states.stores.values():
+        mark = self.snapshot()
+        for held in self.key_states.stores.values():
             held.settle_all()
         self.write(mark)
-        self._key_states.disk.flush_blocking()
+        self.key_states.disk.flush_blocking()
         self.flushed_group = mark.group
 
     def stop(self) -> None:
@@ -220,4 +213,4 @@ class Flusher:
             self._timer.cancel()
 
     def statistics(self) -> dict[str, Any]:
-        return {**self._counts, "dirty_keys": self._key_states.dirty_keys, "running": self._running}
+        return {**self._counts, "dirty_keys": self.key_states.dirty_keys, "running": self._running}

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.consistency.replica.hooks import ReplicaHooks
@@ -141,6 +142,7 @@ class PreviousActor(NamedTuple):
     logged: int
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class ActorSelector:
     """Decides between the previous actor and a new one.
 
@@ -148,30 +150,18 @@ class ActorSelector:
     `wait_until` is the monotonic time until which updates should wait for the decision.
     """
 
-    def __init__(
-        self,
-        *,
-        host_id: str,
-        identity: Identity,
-        knowledge: ReplicationProgress,
-        writer: Writer,
-        log: RedoLog,
-        states: StateStore,
-        key_owners: KeyOwners,
-        hooks: ReplicaHooks,
-        wait_until: float,
-        on_new_actor: Callable[[], None],
-    ) -> None:
-        self._host_id = host_id
-        self._identity = identity
-        self._knowledge = knowledge
-        self._writer = writer
-        self._log = log
-        self._states = states
-        self._key_owners = key_owners
-        self._hooks = hooks
-        self._on_new_actor = on_new_actor
-        self.wait_until = wait_until
+    host_id: str
+    identity: Identity
+    knowledge: ReplicationProgress
+    writer: Writer
+    log: RedoLog
+    states: StateStore
+    key_owners: KeyOwners
+    hooks: ReplicaHooks
+    wait_until: float
+    on_new_actor: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._previous = PreviousActor(0, 0, 0)
         self._vouched: dict[str, frozenset[str]] = {}
         """For each host that vouched, the members that it knows."""
@@ -180,35 +170,35 @@ class ActorSelector:
     @property
     def pending(self) -> bool:
         """Whether the writer's actor is still provisional."""
-        return self._writer.before_first_update is not None
+        return self.writer.before_first_update is not None
 
     @property
     def head(self) -> int:
         """The last sequence number of the actor that the disk names."""
-        return self._previous.head if self.pending else self._writer.head
+        return self._previous.head if self.pending else self.writer.head
 
     def begin(self, head: int, logged: int) -> None:
         """Give the writer its first actor, after recovery found `head` and `logged` on disk."""
-        identity = self._identity
+        identity = self.identity
         self._previous = PreviousActor(identity.actor, head, logged)
-        if (stored := self._states.get(META, AHEAD)) is not None:
-            self._knowledge.saw_ahead(vector_from(codec.loads(stored)))
+        if (stored := self.states.get(META, AHEAD)) is not None:
+            self.knowledge.saw_ahead(vector_from(codec.loads(stored)))
         if identity.is_new:
-            self._writer.begin(*self._previous)
-            self._states.put(META, ACTOR, codec.dumps(identity.actor))
+            self.writer.begin(*self._previous)
+            self.states.put(META, ACTOR, codec.dumps(identity.actor))
             return
-        self._writer.begin(identity.draw(), 0, 0)
-        self._writer.before_first_update = self._keep_provisional
+        self.writer.begin(identity.draw(), 0, 0)
+        self.writer.before_first_update = self._keep_provisional
 
     def save(self) -> None:
         """Add to the running flush what this host needs in order to vouch for others."""
-        ahead = self._knowledge.still_ahead()
-        if ahead or self._states.get(META, AHEAD) is not None:
-            self._states.put(META, AHEAD, codec.dumps(ahead))
+        ahead = self.knowledge.still_ahead()
+        if ahead or self.states.get(META, AHEAD) is not None:
+            self.states.put(META, AHEAD, codec.dumps(ahead))
 
     def on_hello(self, peer: str, has: Vector, members: Iterable[str]) -> None:
         """Take a peer's report of the highest sequence numbers and the members that it knows."""
-        previous, writer = self._previous, self._writer
+        previous, writer = self._previous, self.writer
         if writer.actor != previous.actor and has.get(previous.actor, 0) > previous.head:
             self._report_rollback(peer)
             if self.pending:
@@ -216,65 +206,65 @@ class ActorSelector:
         elif has.get(writer.actor, 0) > writer.head:
             self._report_rollback(peer)
             writer.close_batch()
-            writer.begin(self._identity.draw(), 0, 0)
+            writer.begin(self.identity.draw(), 0, 0)
             self._take_writers_actor()
         elif self.pending:
             self._vouched[peer] = frozenset(members)
             self.check()
         # Peers await these updates until they are declared lost (`ReplicationProgress.buried`).
-        self._knowledge.saw_ahead({actor: has.get(actor, 0) for actor in self._identity.retired})
+        self.knowledge.saw_ahead({actor: has.get(actor, 0) for actor in self.identity.retired})
 
     def check(self) -> None:
         """Resume the previous actor if every member has vouched for this folder."""
         if not self.pending or not self._all_vouched():
             return
         if self._is_consistent():
-            self._writer.before_first_update = None
-            self._writer.begin(*self._previous)
-            self._hooks.on_fresh()
+            self.writer.before_first_update = None
+            self.writer.begin(*self._previous)
+            self.hooks.on_fresh()
         else:
             self._keep_provisional()
 
     def _all_vouched(self) -> bool:
-        owners = self._key_owners
+        owners = self.key_owners
         if not owners.members and owners.ring is None:
             return False
         # An older copy does not know the members that joined later, but its peers do.
         members = set(owners.others()).union(*self._vouched.values())
-        return members - {self._host_id} <= self._vouched.keys()
+        return members - {self.host_id} <= self._vouched.keys()
 
     def _is_consistent(self) -> bool:
         """Whether nothing on this host is ahead of the previous actor's last sequence number."""
         actor, head, _ = self._previous
-        stored = self._states.get(META, ACTOR)
+        stored = self.states.get(META, ACTOR)
         return (
-            self._knowledge.highest().get(actor, 0) <= head
-            and (stored is None or codec.loads(stored) in self._identity.own)
-            and all(record.upto <= head for record in self._log.own if record.actor == actor)
+            self.knowledge.highest().get(actor, 0) <= head
+            and (stored is None or codec.loads(stored) in self.identity.own)
+            and all(record.upto <= head for record in self.log.own if record.actor == actor)
         )
 
     def _keep_provisional(self) -> None:
         actor, head, logged = self._previous
-        self._writer.before_first_update = None
+        self.writer.before_first_update = None
         if head > logged:
             # A crash left key states ahead of the log. No later batch of this actor will span
             # their numbers, and a session that reads them would wait for ever.
-            self._writer.log_empty_batch(actor, logged, head)
-            self._knowledge.saw(actor, head, self._log.group)
+            self.writer.log_empty_batch(actor, logged, head)
+            self.knowledge.saw(actor, head, self.log.group)
         self._take_writers_actor()
-        self._hooks.on_fresh()
+        self.hooks.on_fresh()
 
     def _take_writers_actor(self) -> None:
-        actor = self._writer.actor
-        self._identity.renew(actor)
-        self._states.put(META, ACTOR, codec.dumps(actor))
-        self._knowledge.actors[actor] = self._host_id
-        self._on_new_actor()
+        actor = self.writer.actor
+        self.identity.renew(actor)
+        self.states.put(META, ACTOR, codec.dumps(actor))
+        self.knowledge.actors[actor] = self.host_id
+        self.on_new_actor()
 
     def _report_rollback(self, peer: str) -> None:
         if not self._rollback_reported:
             self._rollback_reported = True
-            self._hooks.on_problem(
+            self.hooks.on_problem(
                 f"host {peer!r} has updates from this host that its own disk lost (the data "
                 "folder is an older copy, or the disk ignores fsync); continuing as a new actor"
             )

@@ -22,6 +22,7 @@ rejected batch changes nothing, and the reply gives the reason.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any, cast
 
@@ -46,50 +47,32 @@ from quorate.core.errors import UsageError
 _deps_of = itemgetter(batches.DEPS)
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class UpdateReceiver:
     """The receiving side of one replica.
 
     `on_acked(peer, actor, upto)` reports an acknowledgement, and `plan_pump()` schedules a push.
     """
 
-    def __init__(
-        self,
-        *,
-        identity: Identity,
-        knowledge: ReplicationProgress,
-        vouching: ActorSelector,
-        merger: StateMerger,
-        log: RedoLog,
-        flusher: Flusher,
-        holding: UpdateAssembler,
-        outgoing: UpdateSender,
-        freshness: Freshness,
-        announcements: Announcements,
-        clocks: ClockAgreement,
-        rescans: Rescans,
-        scheduler: Scheduler,
-        send: Send,
-        hooks: ReplicaHooks,
-        on_acked: Callable[[str, int, int], None],
-        plan_pump: Callable[[], None],
-    ) -> None:
-        self._identity = identity
-        self._knowledge = knowledge
-        self._vouching = vouching
-        self._merger = merger
-        self._log = log
-        self._flusher = flusher
-        self._holding = holding
-        self._outgoing = outgoing
-        self._freshness = freshness
-        self._announcements = announcements
-        self._clocks = clocks
-        self._rescans = rescans
-        self._scheduler = scheduler
-        self._send = send
-        self._hooks = hooks
-        self._on_own_acked = on_acked
-        self._plan_pump = plan_pump
+    identity: Identity
+    knowledge: ReplicationProgress
+    vouching: ActorSelector
+    merger: StateMerger
+    log: RedoLog
+    flusher: Flusher
+    holding: UpdateAssembler
+    outgoing: UpdateSender
+    freshness: Freshness
+    announcements: Announcements
+    clocks: ClockAgreement
+    rescans: Rescans
+    scheduler: Scheduler
+    send: Send
+    hooks: ReplicaHooks
+    on_acked: Callable[[str, int, int], None]
+    plan_pump: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._acks: list[tuple[int, str, int, int]] = []
         """(group, peer, actor, upto) to be acknowledged when the group is synced."""
         self._counts: dict[str, int] = dict.fromkeys(
@@ -104,7 +87,7 @@ class UpdateReceiver:
             "need": self._on_need,
             "gap": self._on_gap,
             "ahead": self._on_ahead,
-            "who": lambda peer, _: self._announcements.greet(peer),
+            "who": lambda peer, _: self.announcements.greet(peer),
             "probe": self._on_probe,
             "heads": self._on_heads,
             "rescan": self._on_rescan,
@@ -132,84 +115,84 @@ class UpdateReceiver:
         held = vector_from(parts.get("p", {}))
         highest = joined(joined(vector, held), vector_from(parts.get("s", {})))
         members = [str(member) for member in parts.get("m", ())]
-        actors = self._knowledge.actors
+        actors = self.knowledge.actors
         for actor in heads:
             if actors.setdefault(actor, peer) != peer:
                 raise Malformed(f"host {peer!r} claims to be actor {actor} of {actors[actor]!r}")
-        self._clocks.on_times(peer, parts["w"])
-        self._vouching.on_hello(peer, highest, members)
-        self._knowledge.newest_epoch = max(self._knowledge.newest_epoch, int(parts.get("e", 0)))
-        own = {actor: vector.get(actor, 0) for actor in self._identity.own}
-        self._outgoing.on_hello(peer, own, held)
+        self.clocks.on_times(peer, parts["w"])
+        self.vouching.on_hello(peer, highest, members)
+        self.knowledge.newest_epoch = max(self.knowledge.newest_epoch, int(parts.get("e", 0)))
+        own = {actor: vector.get(actor, 0) for actor in self.identity.own}
+        self.outgoing.on_hello(peer, own, held)
         if not parts["r"]:
-            self._announcements.greet(peer, reply=True)
-        self._plan_pump()
+            self.announcements.greet(peer, reply=True)
+        self.plan_pump()
 
     def _on_push(self, peer: str, parts: dict[str, Any]) -> None:
         again = bool(parts.get("again"))
-        self._clocks.on_times(peer, parts["w"])
+        self.clocks.on_times(peer, parts["w"])
         for body in cast(list[bytes], parts["b"]):
             batch = batches.decode_record(body)
             if not isinstance(batch, batches.Batch):
                 raise Malformed("a push must hold batches")
             if not self._take(peer, body, batch, again=again):
                 return
-        self._freshness.on_seen()
-        self._hooks.on_fresh()
+        self.freshness.on_seen()
+        self.hooks.on_fresh()
 
     def _take(self, peer: str, body: bytes, batch: batches.Batch, *, again: bool) -> bool:
         """Merge and log one batch. Return False if it and the following batches are rejected."""
         actor = batch.actor
-        knowledge = self._knowledge
+        knowledge = self.knowledge
         if knowledge.actors.get(actor) != peer:
             self._counts["unknown"] += 1
-            self._send(peer, message("who"), False)  # a push can overtake its actor's `hello`
+            self.send(peer, message("who"), False)  # a push can overtake its actor's `hello`
             return False
         seen = knowledge.seen.get(actor, 0)
-        came = self._holding.upto(actor, seen)
+        came = self.holding.upto(actor, seen)
         if not again and batch.prev > came:
             self._counts["gaps"] += 1
-            self._send(peer, message("need", a=actor, s=seen, p=self._holding.vector()), False)
+            self.send(peer, message("need", a=actor, s=seen, p=self.holding.vector()), False)
             return False
         if not again and batch.upto <= came:
             self._counts["duplicates"] += 1
             applied = knowledge.applied.get(actor, 0)  # `seen` may include unsynced updates
             self._acks.append((0, peer, actor, min(batch.upto, applied)))
-            self._scheduler.call_soon(self.send_acks)
+            self.scheduler.call_soon(self.send_acks)
             return True
-        if not self._clocks.believes(peer, batch.stamp_max):
+        if not self.clocks.believes(peer, batch.stamp_max):
             self._counts["ahead"] += 1
             return False
-        group = self._log.group
+        group = self.log.group
         if again:
             knowledge.saw_ahead({actor: batch.upto})
             self._join(body, batch, 0)
-        elif self._holding.keep(batch, body):
-            self._send(peer, message("parts", v=self._holding.vector()), False)
+        elif self.holding.keep(batch, body):
+            self.send(peer, message("parts", v=self.holding.vector()), False)
             return True
         else:
-            for part in self._holding.take(actor):
+            for part in self.holding.take(actor):
                 self._join(part, cast(batches.Batch, batches.decode_record(part)), seen)
             self._join(body, batch, seen)
             knowledge.saw(actor, batch.upto, group)
             self._acks.append((group, peer, actor, batch.upto))
-        self._flusher.plan()
+        self.flusher.plan()
         return True
 
     def _join(self, body: bytes, batch: batches.Batch, seen: int) -> None:
         updates = batch.updates
         if updates and updates[0][batches.SEQ] <= seen:
             updates = [update for update in updates if update[batches.SEQ] > seen]
-        self._merger.apply_all(batch.actor, updates, self._log.group)
+        self.merger.apply_all(batch.actor, updates, self.log.group)
         for deps in filter(None, map(_deps_of, updates)):
-            self._knowledge.saw_ahead(deps)
-        self._log.append(body)
+            self.knowledge.saw_ahead(deps)
+        self.log.append(body)
         self._counts["batches"] += 1
         self._counts["updates"] += len(batch.updates)
 
     def send_acks(self) -> None:
         """Acknowledge the batches whose commit groups are now synced."""
-        synced = self._log.synced
+        synced = self.log.synced
         ready: dict[str, Vector] = {}
         rest: list[tuple[int, str, int, int]] = []
         for row in self._acks:
@@ -220,72 +203,72 @@ class UpdateReceiver:
                 rest.append(row)
         self._acks = rest
         for peer, vector in ready.items():
-            self._send(peer, message("ack", v=vector), False)
+            self.send(peer, message("ack", v=vector), False)
 
     def _on_ack(self, peer: str, parts: dict[str, Any]) -> None:
         self._acked(peer, vector_from(parts["v"]))
         if "unread" in parts:
             store, key, text = parts["unread"]
-            self._hooks.on_problem(
+            self.hooks.on_problem(
                 f"store {store!r}, key {key!r}: host {peer!r} cannot read an update, and has "
                 f"quarantined it until that host is upgraded ({text})"
             )
 
     def _acked(self, peer: str, vector: Vector) -> None:
-        for actor in self._identity.own:
+        for actor in self.identity.own:
             if actor in vector:
-                self._on_own_acked(peer, actor, vector[actor])
+                self.on_acked(peer, actor, vector[actor])
 
     def _on_parts(self, peer: str, parts: dict[str, Any]) -> None:
-        self._outgoing.on_parts(peer, vector_from(parts["v"]))
-        self._plan_pump()
+        self.outgoing.on_parts(peer, vector_from(parts["v"]))
+        self.plan_pump()
 
     def _on_know(self, peer: str, parts: dict[str, Any]) -> None:
         vector, heads = vector_from(parts["v"]), vector_from(parts["h"])
         if type(parts["e"]) is not int:
             raise Malformed("an epoch must be a number")
-        self._clocks.on_times(peer, parts["w"])
-        self._knowledge.on_report(peer, Report(parts["e"], vector, heads))
-        self._knowledge.newest_epoch = max(self._knowledge.newest_epoch, parts["e"])
+        self.clocks.on_times(peer, parts["w"])
+        self.knowledge.on_report(peer, Report(parts["e"], vector, heads))
+        self.knowledge.newest_epoch = max(self.knowledge.newest_epoch, parts["e"])
         self._acked(peer, vector)
 
     def _on_need(self, peer: str, parts: dict[str, Any]) -> None:
-        outgoing, actor = self._outgoing, parts["a"]
+        outgoing, actor = self.outgoing, parts["a"]
         known = outgoing.peer(peer)
-        if actor in self._identity.own and type(parts["s"]) is int:
+        if actor in self.identity.own and type(parts["s"]) is int:
             known.acked[actor] = parts["s"]
             known.parts = vector_from(parts.get("p", {}))
             outgoing.rewind(known)
-            self._plan_pump()
+            self.plan_pump()
 
     def _on_gap(self, peer: str, parts: dict[str, Any]) -> None:
         """Acknowledge first, since the peer's view may be outdated, then repair if necessary."""
         actor = parts["a"]
-        applied = self._knowledge.applied.get(actor, 0)
+        applied = self.knowledge.applied.get(actor, 0)
         if type(parts["h"]) is not int:
             raise Malformed("a gap message must give the last update's position")
         if applied:
-            self._send(peer, message("ack", v={actor: applied}), False)
+            self.send(peer, message("ack", v={actor: applied}), False)
         if applied < parts["h"]:
-            self._hooks.on_gap(peer)
+            self.hooks.on_gap(peer)
 
     def _on_ahead(self, peer: str, parts: dict[str, Any]) -> None:
-        self._clocks.on_ahead(peer, parts["w"])
+        self.clocks.on_ahead(peer, parts["w"])
 
     def _on_probe(self, peer: str, parts: dict[str, Any]) -> None:
-        known_heads = self._knowledge.orphans(self._identity.own) | self._announcements.heads()
-        self._send(peer, message("heads", id=parts["id"], h=known_heads), False)
-        if self._outgoing.hurry(peer):
-            self._plan_pump()
+        known_heads = self.knowledge.orphans(self.identity.own) | self.announcements.heads()
+        self.send(peer, message("heads", id=parts["id"], h=known_heads), False)
+        if self.outgoing.hurry(peer):
+            self.plan_pump()
 
     def _on_heads(self, peer: str, parts: dict[str, Any]) -> None:
-        self._freshness.on_heads(peer, parts["id"], vector_from(parts["h"]))
-        self._hooks.on_fresh()
+        self.freshness.on_heads(peer, parts["id"], vector_from(parts["h"]))
+        self.hooks.on_fresh()
 
     def _on_rescan(self, peer: str, parts: dict[str, Any]) -> None:
         if type(parts["epoch"]) is not int:
             raise Malformed("an epoch must be a number")
-        self._rescans.ask(peer, parts["epoch"])
+        self.rescans.ask(peer, parts["epoch"])
 
     def statistics(self) -> dict[str, int]:
         return dict(self._counts)

@@ -9,6 +9,7 @@ the conflict feed. The caller must log the same update in the same loop iteratio
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from itertools import groupby
 from operator import itemgetter
 from typing import Any
@@ -39,6 +40,7 @@ MS_SHIFT = 16
 _store_of = itemgetter(batches.STORE)
 
 
+@dataclass(eq=False, repr=False)
 class StateMerger:
     """Applies changes to the key states of one replica. See `ReplicaHooks` for the callbacks.
 
@@ -48,24 +50,16 @@ class StateMerger:
         missing: Given (partition, replicas), the actors whose updates may still be missing from it.
     """
 
-    def __init__(
-        self,
-        key_states: KeyStates,
-        feed: ConflictFeed,
-        *,
-        on_change: Callable[[str, str], None],
-        observer: Callable[[str], Callable[[str, str], None]],
-        on_conflict: Callable[[Conflict], None],
-        on_overwritten: Callable[[Conflict], None],
-        unread: Quarantine,
-    ) -> None:
-        self._key_states = key_states
-        self._feed = feed
-        self._on_change = on_change
-        self._observer = observer
-        self._on_conflict = on_conflict
-        self._on_overwritten = on_overwritten
-        self.unread = unread
+    key_states: KeyStates
+    feed: ConflictFeed
+    _: KW_ONLY
+    on_change: Callable[[str, str], None]
+    observer: Callable[[str], Callable[[str, str], None]]
+    on_conflict: Callable[[Conflict], None]
+    on_overwritten: Callable[[Conflict], None]
+    unread: Quarantine
+
+    def __post_init__(self) -> None:
         self.collected: Vector = {}
         self.whole: Callable[[int, int], bool] = lambda partition, replicas: True
         self.missing: Callable[[int, int], frozenset[int]] = lambda partition, replicas: frozenset()
@@ -102,7 +96,7 @@ class StateMerger:
 
     def cut_of(self, store: str, key: str) -> Vector:
         """Return the part of the collected cut that is valid for a key."""
-        return self._floor(self._key_states.store(store), key)
+        return self._floor(self.key_states.store(store), key)
 
     def holds(self, held: StoreStates, key: str) -> bool:
         """Return whether this host has the key's whole partition, under its current definition."""
@@ -134,7 +128,7 @@ class StateMerger:
         held.states[key] = state
         held.dirty[key] = None
         self.changes += 1
-        self._on_change(held.definition.name, key)
+        self.on_change(held.definition.name, key)
 
     # --- pushed updates ---------------------------------------------------------------------------
 
@@ -145,13 +139,13 @@ class StateMerger:
         or advances a cached counter.
         """
         for name, run in groupby(updates, _store_of):
-            held = self._key_states.stores.get(name)
+            held = self.key_states.stores.get(name)
             if held is None:
                 for update in run:
                     self.apply(actor, update, group)
                 continue
             states, dirty, dead = held.states, held.dirty, held.order.dead
-            on_change = self._observer(name)
+            on_change = self.observer(name)
             for update in run:
                 _, key, kind, seq, stamp, first, second, deps, _ = update
                 state = None if key in dead else states.get(key)
@@ -185,7 +179,7 @@ class StateMerger:
     def join_update(self, actor: int, update: batches.Update, group: int) -> None:
         """Merge an update. If it is unreadable, raise `UsageError` and change nothing."""
         name, key, kind, seq, stamp, first, second, deps, _ = update
-        held = self._key_states.stores.get(name) or self._key_states.store(name)
+        held = self.key_states.stores.get(name) or self.key_states.store(name)
         if kind == 0:
             entry = new_entry((actor, seq, stamp, second, deps))
             if not self._join_register(held, key, [entry], first, group):
@@ -204,7 +198,7 @@ class StateMerger:
 
     def join_state(self, name: str, key: str, state: KeyState, group: int) -> bool:
         """Join a whole state from an exchange; True if anything changed."""
-        held = self._key_states.store(name)
+        held = self.key_states.store(name)
         if not isinstance(state, RegisterState):
             return self._join_crdt(held, key, state, group)
         mine = held.load(key)
@@ -216,7 +210,7 @@ class StateMerger:
 
     def is_dead(self, name: str, key: str, state: KeyState) -> bool:
         """Return whether a received state has only updates that were already collected here."""
-        held = self._key_states.store(name)
+        held = self.key_states.store(name)
         if held.load(key) is not None:
             return False
         floor = self._floor(held, key)
@@ -224,7 +218,7 @@ class StateMerger:
 
     def drop_dead(self, name: str, key: str, cut: Vector, group: int) -> bool:
         """Drop a key's updates up to `cut`, because its owners have collected them."""
-        held = self._key_states.store(name)
+        held = self.key_states.store(name)
         state = held.load(key)
         if state is None:
             return False
@@ -232,7 +226,7 @@ class StateMerger:
             if self.pinned(name, key):
                 return False
             held.remove(key)
-            self._on_change(name, key)
+            self.on_change(name, key)
             self.dropped += 1
             return True
         if isinstance(state, RegisterState) and state.drop_covered(cut):
@@ -299,8 +293,8 @@ class StateMerger:
         reason: Any,
     ) -> None:
         conflict = conflict_of(held, key, winner, losers, reason)
-        if self._feed.add(held, conflict):
-            self._on_conflict(conflict)
+        if self.feed.add(held, conflict):
+            self.on_conflict(conflict)
 
     def _tell_overwritten(self, held: StoreStates, key: str, seen: list[RegisterEntry]) -> None:
         """Report the entries of `seen` that the key no longer holds."""
@@ -309,7 +303,7 @@ class StateMerger:
             return
         lost = [entry for entry in seen if not has_dot(state.entries, entry)]
         if lost:
-            self._on_overwritten(conflict_of(held, key, winner, lost, "overwritten"))
+            self.on_overwritten(conflict_of(held, key, winner, lost, "overwritten"))
 
     # --- CRDTs ------------------------------------------------------------------------------------
 

@@ -7,6 +7,7 @@ cut does not filter them.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.consistency.replica import batches
@@ -26,31 +27,25 @@ class Recovered(NamedTuple):
     logged: int
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Recovery:
     """Replays the log. `join(store, key, state)` merges a logged state from an exchange."""
 
-    def __init__(
-        self,
-        *,
-        key_states: KeyStates,
-        log: RedoLog,
-        identity: Identity,
-        knowledge: ReplicationProgress,
-        merger: StateMerger,
-        join: Callable[[str, str, Any], None],
-    ) -> None:
-        self._key_states = key_states
-        self._log = log
-        self._own = set(identity.own)
-        self._actor = identity.actor
-        self._knowledge = knowledge
-        self._merger = merger
-        self._join = join
+    key_states: KeyStates
+    log: RedoLog
+    identity: Identity
+    knowledge: ReplicationProgress
+    merger: StateMerger
+    join: Callable[[str, str, Any], None]
+
+    def __post_init__(self) -> None:
+        self._own = set(self.identity.own)
+        self._actor = self.identity.actor
 
     def run(self, host_id: str) -> Recovered:
         """Load the mark and replay the log. Raises `CorruptStorage`."""
-        knowledge, merger, log = self._knowledge, self._merger, self._log
-        body = self._key_states.disk.get(META, MARK)
+        knowledge, merger, log = self.knowledge, self.merger, self.log
+        body = self.key_states.disk.get(META, MARK)
         mark = Mark(0, 0, {}, {}, {}) if body is None else Mark.decode(body)
         knowledge.seen.update(mark.applied)
         knowledge.actors.update(mark.actors)
@@ -74,15 +69,15 @@ class Recovery:
         group = position >> PLACE_BITS
         record = batches.decode_record(body)
         if isinstance(record, batches.Batch) and record.actor in self._own:
-            self._log.found_own(position, record.actor, record.prev, record.upto, len(body))
+            self.log.found_own(position, record.actor, record.prev, record.upto, len(body))
         else:
-            self._log.found_foreign(position)
+            self.log.found_foreign(position)
         if group <= flushed_group:
             return
-        knowledge = self._knowledge
+        knowledge = self.knowledge
         if isinstance(record, batches.Batch):
             for update in record.updates:
-                self._merger.apply(record.actor, update, 0)
+                self.merger.apply(record.actor, update, 0)
                 knowledge.saw_ahead(update[batches.DEPS] or {})
             if record.prev <= knowledge.seen.get(record.actor, 0):
                 knowledge.saw(record.actor, record.upto, group)
@@ -90,7 +85,7 @@ class Recovery:
                 knowledge.saw_ahead({record.actor: record.upto})
         elif isinstance(record, batches.States):
             for name, key, wire in record.entries:
-                self._join(name, key, wire)
+                self.join(name, key, wire)
         else:
             for actor, seq in record.vector.items():
                 knowledge.saw(actor, seq, group)

@@ -7,6 +7,7 @@ an older ring, even after a restart, so all its updates under older rings are al
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 
 from quorate.consistency.replica.flusher import Flusher
@@ -15,23 +16,17 @@ from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.outgoing import UpdateSender
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Rescans:
     """The rescan requests of one replica. `plan_pump()` schedules a push."""
 
-    def __init__(
-        self,
-        *,
-        key_owners: KeyOwners,
-        flusher: Flusher,
-        writer: Writer,
-        outgoing: UpdateSender,
-        plan_pump: Callable[[], None],
-    ) -> None:
-        self._key_owners = key_owners
-        self._flusher = flusher
-        self._writer = writer
-        self._outgoing = outgoing
-        self._plan_pump = plan_pump
+    key_owners: KeyOwners
+    flusher: Flusher
+    writer: Writer
+    outgoing: UpdateSender
+    plan_pump: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._asked: dict[str, int] = {}
         """The ring epoch of each peer's pending request."""
         self.promised_epoch = 0
@@ -43,7 +38,7 @@ class Rescans:
 
     def start_ready(self) -> None:
         """Start the requested rescans whose ring this host now knows."""
-        ring = self._key_owners.ring
+        ring = self.key_owners.ring
         epoch = 0 if ring is None else ring.epoch
         for peer, asked in list(self._asked.items()):
             if epoch >= asked:
@@ -64,9 +59,9 @@ class Rescans:
         if self.promised_epoch >= epoch:
             done()
         else:
-            self._flusher.flush(flushed)
+            self.flusher.flush(flushed)
 
     def _start(self, peer: str, epoch: int) -> None:
-        self._writer.close_batch()
-        self._outgoing.start_rescan(peer, epoch)
-        self._plan_pump()
+        self.writer.close_batch()
+        self.outgoing.start_rescan(peer, epoch)
+        self.plan_pump()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, Unpack, overload
 
 from quorate.consistency.cache.local import LocalLayer
@@ -42,26 +43,21 @@ T = TypeVar("T")
 LOCALLY: ReadOptions = {"level": "local"}
 
 
+@dataclass(eq=False, repr=False)
 class StoreComponents:
     """The implementation of one store on one host, shared by all its `Store` objects.
 
     `log_port(store, core, plain)` creates the adapter through which event logs use the store.
     """
 
-    def __init__(
-        self,
-        core: Keyspace,
-        writes: Writes,
-        reads: Reads,
-        listing: Listing,
-        log_port: Callable[[Store, Keyspace, bool], LogPort],
-    ) -> None:
-        self.core = core
-        self.writes = writes
-        self.direct = DirectWrites(core)
-        self.reads = reads
-        self.listing = listing
-        self.log_port = log_port
+    core: Keyspace
+    writes: Writes
+    reads: Reads
+    listing: Listing
+    log_port: Callable[[Store, Keyspace, bool], LogPort]
+
+    def __post_init__(self) -> None:
+        self.direct = DirectWrites(self.core)
         self.local = LocalLayer()
         self.logs = Logs()
         self.agreed = False

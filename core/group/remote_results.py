@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
 from quorate.core.clock import Clock
@@ -26,29 +27,24 @@ Submit = Callable[[bytes, Callable[[Any], None]], None]
 """Submits a batch on the normal path: (batch, on_refused)."""
 
 
+@dataclass(eq=False, repr=False)
 class RemoteResults:
     """Both sides of the `apply` request.
 
     `submit` is this host's normal path, and `on_answers` receives the results from another host.
     """
 
-    def __init__(
-        self,
-        requests: Requests,
-        submit: Submit,
-        on_answers: Callable[[int, int, Results], None],
-        *,
-        clock: Clock,
-        deadlines: Deadlines,
-    ) -> None:
-        self._requests = requests
-        self._clock = clock
-        self._deadlines = deadlines
-        self._submit = submit
-        self._on_answers = on_answers
+    requests: Requests
+    submit: Submit
+    on_answers: Callable[[int, int, Results], None]
+    _: KW_ONLY
+    clock: Clock
+    deadlines: Deadlines
+
+    def __post_init__(self) -> None:
         self.waiting: dict[_Awaited, None] = {}
         """The results that other hosts are waiting for. It is almost always empty."""
-        requests.handle(APPLY, self._on_apply)
+        self.requests.handle(APPLY, self._on_apply)
 
     # --- the requesting side ----------------------------------------------------------------------
 
@@ -62,12 +58,12 @@ class RemoteResults:
             if error is None:
                 self._on_answer(waiter.result(), on_refused)
             elif isinstance(error, UsageError):
-                self._submit(batch, on_refused)
+                self.submit(batch, on_refused)
             elif isinstance(error, QuorateError) and error.outcome == "not_applied":
                 on_refused("QUEUE_FULL" if isinstance(error, Overloaded) else "NO_LEADER")
 
         try:
-            waiter = self._requests.ask_nowait(leader, APPLY, [batch], APPLY_TIMEOUT_S)
+            waiter = self.requests.ask_nowait(leader, APPLY, [batch], APPLY_TIMEOUT_S)
         except Unavailable:
             on_refused("NO_LEADER")
             return
@@ -79,7 +75,7 @@ class RemoteResults:
             on_refused(answer[0])
         else:
             index, term, results = answer
-            self._on_answers(index, term, [tuple(result) for result in results])
+            self.on_answers(index, term, [tuple(result) for result in results])
 
     # --- the responding side ----------------------------------------------------------------------
 
@@ -90,8 +86,8 @@ class RemoteResults:
         session, _, commands = batch
         awaited = _Awaited(session, {command[0] for command in commands}, reply, self.waiting)
         self.waiting[awaited] = None
-        self._deadlines.add(self._clock.monotonic() + APPLY_TIMEOUT_S, awaited)
-        self._submit(args[0], awaited.refuse)
+        self.deadlines.add(self.clock.monotonic() + APPLY_TIMEOUT_S, awaited)
+        self.submit(args[0], awaited.refuse)
 
     def on_applied(self, index: int, term: int, applied: Results) -> None:
         """Collect the awaited results from an entry that this host has applied."""

@@ -8,6 +8,7 @@ needs no snapshot.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from quorate.core.clock import Clock
 from quorate.core.errors import CorruptStorage
@@ -45,22 +46,17 @@ def align(engine: RaftNode, state: ReplicatedState) -> None:
     journal.setRaftCommitIndex(engine.commit_index)
 
 
+@dataclass(eq=False, repr=False)
 class Maintenance:
     """Flushes and compacts for one member. `held_index()` is the oldest snapshot being sent."""
 
-    def __init__(
-        self,
-        engine: RaftNode,
-        state: ReplicatedState,
-        held_index: Callable[[], int | None],
-        clock: Clock,
-        on_flushed: Callable[[Exception | None], None],
-    ) -> None:
-        self._engine = engine
-        self._state = state
-        self._held_index = held_index
-        self._clock = clock
-        self._on_flushed = on_flushed
+    engine: RaftNode
+    state: ReplicatedState
+    held_index: Callable[[], int | None]
+    clock: Clock
+    on_flushed: Callable[[Exception | None], None]
+
+    def __post_init__(self) -> None:
         self._flushing = False
         self._flushed_at = 0.0
         self._keep: int | None = None
@@ -77,34 +73,32 @@ class Maintenance:
         """Start a flush or a compaction if one is due."""
         if self._flushing:
             return
-        log_is_long = (
-            2 * self._engine.journal.bytes_since_base > self._engine.settings.log_bytes_max
-        )
+        log_is_long = 2 * self.engine.journal.bytes_since_base > self.engine.settings.log_bytes_max
         due = log_is_long or now - self._flushed_at >= FLUSH_INTERVAL_S
-        if (due and self._state.dirty) or self._state.wants_flush:
+        if (due and self.state.dirty) or self.state.wants_flush:
             self._flushing = True
-            self._state.flush(self._flushed)
-        elif (log_is_long or self._keep is not None) and not self._state.dirty:
+            self.state.flush(self._flushed)
+        elif (log_is_long or self._keep is not None) and not self.state.dirty:
             self._drop()
 
     def _flushed(self, error: Exception | None) -> None:
         self._flushing = False
-        self._flushed_at = self._clock.monotonic()
+        self._flushed_at = self.clock.monotonic()
         if error is None:
             self._drop()
-        self._on_flushed(error)
+        self.on_flushed(error)
 
     def _drop(self) -> None:
         """Drop one slice of the entries that the durable state covers, but not the latest."""
-        journal, settings = self._engine.journal, self._engine.settings
+        journal, settings = self.engine.journal, self.engine.settings
         keep, slack = settings.trailing_entries, settings.compact_slack_entries
         if journal.bytes_since_base > settings.trailing_bytes_max:
             keep = int(len(journal) * settings.trailing_bytes_max / journal.bytes_since_base)
             slack = 0
         if self._keep is not None:
             keep, slack, self._keep = self._keep, 0, None
-        durable = min(self._state.durable_index, journal.durable_last, self._engine.commit_index)
-        held = self._held_index()
+        durable = min(self.state.durable_index, journal.durable_last, self.engine.commit_index)
+        held = self.held_index()
         if held is None or journal.bytes_since_base > settings.log_bytes_max:
             held = durable  # keep the group running, even if a follower needs a new snapshot
         target = min(durable - keep, held)

@@ -53,28 +53,20 @@ class Counters:
         self.refused[str(code)] += 1
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class MeshState:
     """Handed to every link and connection of a mesh."""
 
-    def __init__(
-        self,
-        *,
-        loop: asyncio.AbstractEventLoop,
-        limits: WireLimits,
-        clock: Clock,
-        rng: random.Random,
-        me: LocalIdentity,
-        fresh_bytes: Callable[[int], bytes],
-        certificates: Certificates | None,
-    ) -> None:
-        self.loop = loop
-        self.limits = limits
-        self.clock = clock
-        self.rng = rng
-        self.me = me
-        self.fresh_bytes = fresh_bytes
-        self.certificates = certificates
-        """None without TLS."""
+    loop: asyncio.AbstractEventLoop
+    limits: WireLimits
+    clock: Clock
+    rng: random.Random
+    me: LocalIdentity
+    fresh_bytes: Callable[[int], bytes]
+    certificates: Certificates | None
+    """None without TLS."""
+
+    def __post_init__(self) -> None:
         self.counters = Counters()
         self.is_removed = False
         """Whether a peer has refused this host as removed since a link last came up."""

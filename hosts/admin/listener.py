@@ -13,6 +13,7 @@ import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Final, cast
 
 from aiohttp import web
@@ -137,6 +138,7 @@ def visit_of(request: web.Request) -> HttpConnection | None:
     return found if isinstance(found, HttpConnection) else None
 
 
+@dataclass(eq=False, repr=False)
 class Listener:
     """Accepts connections, and creates the protocol for each with `make()`.
 
@@ -144,23 +146,17 @@ class Listener:
     context.
     """
 
-    def __init__(
-        self,
-        socks: list[socket.socket],
-        client_connections: ClientConnections,
-        make: Callable[[], asyncio.Protocol],
-        on_refused: Callable[[Any, str], None],
-        tls: Callable[[], ssl.SSLContext] | None,
-    ) -> None:
-        self._socks = socks
-        self._client_connections = client_connections
-        self._make = make
-        self._on_refused = on_refused
-        self._tls = tls
+    socks: list[socket.socket]
+    client_connections: ClientConnections
+    make: Callable[[], asyncio.Protocol]
+    on_refused: Callable[[Any, str], None]
+    tls: Callable[[], ssl.SSLContext] | None
+
+    def __post_init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._opening: set[asyncio.Task[None]] = set()
         self._retries: dict[socket.socket, asyncio.TimerHandle] = {}
-        for sock in socks:
+        for sock in self.socks:
             self._listen(sock)
 
     def _listen(self, sock: socket.socket) -> None:
@@ -177,16 +173,14 @@ class Listener:
             except OSError as error:  # EMFILE, ENFILE, ENOBUFS or ENOMEM: retry later.
                 self._pause(listening, error)
                 return
-            if not self._client_connections.make_room():
+            if not self.client_connections.make_room():
                 sock.close()
-                self._on_refused(
-                    address, f"all {len(self._client_connections)} connections are busy"
-                )
+                self.on_refused(address, f"all {len(self.client_connections)} connections are busy")
                 continue
             sock.setblocking(False)
             keep_from_children(sock)
-            visit = HttpConnection(self._make(), self._client_connections, self._loop.time())
-            self._client_connections.enter(visit)
+            visit = HttpConnection(self.make(), self.client_connections, self._loop.time())
+            self.client_connections.enter(visit)
             task = self._loop.create_task(self._open(sock, address, visit))
             self._opening.add(task)
             task.add_done_callback(self._opening.discard)
@@ -208,27 +202,27 @@ class Listener:
         # The transport now owns the socket. Closing it here too could close a reused descriptor.
         visit.opening = asyncio.current_task()
         try:
-            if self._tls is None:
+            if self.tls is None:
                 await self._loop.connect_accepted_socket(lambda: visit, sock)
             else:
                 await self._loop.connect_accepted_socket(
                     lambda: visit,
                     sock,
-                    ssl=self._tls(),
+                    ssl=self.tls(),
                     ssl_handshake_timeout=TLS_S,
                     ssl_shutdown_timeout=TLS_S,
                 )
         except (OSError, TimeoutError) as error:  # Includes ssl.SSLError.
-            self._client_connections.leave(visit)
+            self.client_connections.leave(visit)
             reason = str(error) or type(error).__name__
-            self._on_refused(address, f"the connection could not be established: {reason}")
+            self.on_refused(address, f"the connection could not be established: {reason}")
         except BaseException:
-            self._client_connections.leave(visit)
+            self.client_connections.leave(visit)
             raise
 
     def stop_listening(self, *, accept_waiting: bool = False) -> None:
         """Refuse new connections. With `accept_waiting`, first accept the kernel's backlog."""
-        socks, self._socks = self._socks, []
+        socks, self.socks = self.socks, []
         for sock in socks:
             for _ in range(BACKLOG // ACCEPTS_PER_TURN_MAX if accept_waiting else 0):
                 if sock not in self._retries:

@@ -106,7 +106,7 @@ class AgentComponents:
                 supervisor=self.supervisor,
                 goals=self.goals,
                 is_moving=self.migration.is_moving,
-                drain=self.drain,
+                drainer=self.drain,
                 check_hosts=check_hosts,
             ),
             topics=topics,

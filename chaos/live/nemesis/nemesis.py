@@ -14,7 +14,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 from typing import Any
 
@@ -44,51 +44,45 @@ class _Begun:
     shown: Shown = NOBODY_LOOKED
 
 
+@dataclass(eq=False, repr=False)
 class Nemesis:
     """Executes a fault plan. Raises `UsageError` if the cluster is too small for it."""
 
-    def __init__(
-        self,
-        cluster: ClusterApi,
-        plan: Plan,
-        rng: Random,
-        on_fault: OnFault,
-        *,
-        pace: Pace | None = None,
-        sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep,
-        now: Callable[[], float] = time.monotonic,
-    ) -> None:
-        check_plan(plan, cluster.hosts)
+    cluster: ClusterApi
+    plan: Plan
+    rng: Random
+    on_fault: OnFault
+    _: KW_ONLY
+    pace: Pace | None = None
+    sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep
+    now: Callable[[], float] = time.monotonic
+
+    def __post_init__(self) -> None:
+        check_plan(self.plan, self.cluster.hosts)
         self.current: tuple[str, ...] = ()
         """The names of the active faults."""
-        self._cluster = cluster
-        self._plan = plan
-        self._rng = rng
-        self._on_fault = on_fault
-        self._pace = pace or Pace()
-        self._sleep = sleep
-        self._now = now
-        self._scene = Scene(cluster, rng, sleep)
+        self._pace = self.pace or Pace()
+        self._scene = Scene(self.cluster, self.rng, self.sleep)
 
     async def run(self, seconds: float) -> None:
         """Inject faults for `seconds`, then heal the cluster, even if cancelled."""
         try:
             await self._turns(seconds)
         finally:
-            await _to_the_end(self._cluster.heal())
+            await _to_the_end(self.cluster.heal())
 
     async def _turns(self, seconds: float) -> None:
-        until = self._now() + seconds
-        if self._plan.does_nothing:
-            return await self._sleep(seconds)
+        until = self.now() + seconds
+        if self.plan.does_nothing:
+            return await self.sleep(seconds)
         number = 0
-        while (left_s := until - self._now()) >= min(LEAST_HOLD_S, seconds):
-            names = self._plan.drawn(number, self._rng)
+        while (left_s := until - self.now()) >= min(LEAST_HOLD_S, seconds):
+            names = self.plan.drawn(number, self.rng)
             number += 1
-            await self._turn(names, self._pace.hold(self._rng, left_s))
-            left_s = until - self._now()
+            await self._turn(names, self._pace.hold(self.rng, left_s))
+            left_s = until - self.now()
             if left_s > 0:
-                await self._sleep(self._pace.calm(self._rng, left_s))
+                await self.sleep(self._pace.calm(self.rng, left_s))
         return None
 
     async def _turn(self, names: tuple[str, ...], hold_s: float) -> None:
@@ -96,7 +90,7 @@ class Nemesis:
         begun: list[_Begun] = []
         try:
             for name in sorted(names, key=lambda name: name in LATE):
-                one = _Begun(fault_of(name)(), self._now())
+                one = _Begun(fault_of(name)(), self.now())
                 begun.append(one)
                 try:
                     one.affected.update(await one.fault.begin(self._scene))
@@ -107,10 +101,10 @@ class Nemesis:
                 self._report(one.fault, "begin", one.at, one.affected)
                 self.current = (*self.current, name)
                 hosts = one.affected["hosts"]
-                if len(hosts) < len(self._cluster.hosts):
+                if len(hosts) < len(self.cluster.hosts):
                     self._scene.taken.update(hosts)
             if self.current:
-                await self._sleep(hold_s)
+                await self.sleep(hold_s)
         finally:
             for one in begun:
                 if one.whole:
@@ -123,7 +117,7 @@ class Nemesis:
     async def _over(self, one: _Begun) -> None:
         """End a fault, even if its `begin` did not complete, and report the outcome."""
         why = await _to_the_end(self._ended(one.fault))
-        now = self._now()
+        now = self.now()
         if one.whole:
             shown, held_s = one.shown, round(now - one.at, 3)
             more = {"shown": shown.ok, "effect": shown.text, "held_s": held_s}
@@ -151,7 +145,7 @@ class Nemesis:
         self, fault: Fault, phase: str, at: float, affected: Mapping[str, Any], **more: Any
     ) -> None:
         event = {"k": "fault", "name": fault.name, "phase": phase, "t": at, **affected, **more}
-        self._on_fault(event)
+        self.on_fault(event)
 
 
 async def _to_the_end(work: Any) -> Any:

@@ -169,31 +169,25 @@ def table(done: Iterable[Cell], wanted: Sequence[RunOptions], command: str) -> s
     return "\n".join(lines) + "\n"
 
 
+@dataclasses.dataclass(eq=False, repr=False)
 class Suite:
     """A suite of tests. Raises `UsageError` if `jobs` is out of range."""
 
-    def __init__(
-        self,
-        wanted: Sequence[RunOptions],
-        run_one: RunOne,
-        *,
-        page: Path,
-        command: str,
-        jobs: int = 1,
-        resume: bool = False,
-        echo: Echo = quiet,
-    ) -> None:
-        if not 1 <= jobs <= JOBS_MAX:
-            raise UsageError(f"jobs must be 1 to {JOBS_MAX}, not {jobs}")
-        self._wanted = wanted
-        self._run_one = run_one
-        self._page = page
-        self._command = command
-        self._jobs = jobs
-        self._echo = echo
+    wanted: Sequence[RunOptions]
+    run_one: RunOne
+    _: dataclasses.KW_ONLY
+    page: Path
+    command: str
+    jobs: int = 1
+    resume: bool = False
+    echo: Echo = quiet
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.jobs <= JOBS_MAX:
+            raise UsageError(f"jobs must be 1 to {JOBS_MAX}, not {self.jobs}")
         self._begun = 0
-        root = Path(wanted[0].folder) if wanted else Path()
-        self._before = earlier_runs(root, wanted) if resume else {}
+        root = Path(self.wanted[0].folder) if self.wanted else Path()
+        self._before = earlier_runs(root, self.wanted) if self.resume else {}
         self.done: dict[Place, Cell] = {}
 
     async def go(self) -> list[Cell]:
@@ -202,20 +196,20 @@ class Suite:
         A cancellation waits for the running tests to write their results.
         """
         left: list[RunOptions] = []
-        for options in self._wanted:
+        for options in self.wanted:
             before = self._before.get(place_of(options), [])
             if before and before[-1].verdict == "held":
                 self.done[place_of(options)] = Cell(options, before[-1], tuple(before[:-1]))
             else:
                 left.append(options)
         self._write()
-        if len(left) < len(self._wanted):
-            self._echo(f"--- {len(self._wanted) - len(left)} cells have held, {len(left)} are left")
+        if len(left) < len(self.wanted):
+            self.echo(f"--- {len(self.wanted) - len(left)} cells have held, {len(left)} are left")
         queue = iter(left)
         async with asyncio.TaskGroup() as group:
-            for _ in range(self._jobs):
+            for _ in range(self.jobs):
                 group.create_task(self._work(queue, len(left)))
-        places = map(place_of, self._wanted)
+        places = map(place_of, self.wanted)
         return [self.done[place] for place in places if place in self.done]
 
     async def _work(self, queue: Iterable[RunOptions], count: int) -> None:
@@ -224,18 +218,18 @@ class Suite:
                 return
             name = f"{options.workload} x {options.nemesis}"
             self._begun += 1
-            self._echo(f"--- {self._begun}/{count} {name}")
+            self.echo(f"--- {self._begun}/{count} {name}")
 
             def echo(text: str, name: str = name) -> None:
-                self._echo(f"{name}: {text}")
+                self.echo(f"{name}: {text}")
 
-            outcome = await self._run_one(options, echo)
+            outcome = await self.run_one(options, echo)
             earlier = tuple(self._before.get(place_of(options), ()))
             self.done[place_of(options)] = Cell(options, outcome, earlier)
             echo(f"{outcome.verdict}, {outcome.operations} operations")
             self._write()
 
     def _write(self) -> None:
-        self._page.parent.mkdir(parents=True, exist_ok=True)
-        text = table(self.done.values(), self._wanted, self._command)
-        self._page.write_text(text, encoding="utf-8")
+        self.page.parent.mkdir(parents=True, exist_ok=True)
+        text = table(self.done.values(), self.wanted, self.command)
+        self.page.write_text(text, encoding="utf-8")

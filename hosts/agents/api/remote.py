@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core import codec
@@ -59,39 +60,29 @@ COMING_S: Final = 2.0
 """How long to wait for a reachable host to announce that it runs agents."""
 
 
+@dataclass(eq=False, repr=False)
 class AgentRpc:
     """Sends this host's requests about agents, and answers those of other hosts."""
 
-    def __init__(
-        self,
-        context: AgentContext,
-        *,
-        hosts: AgentHosts,
-        directory: Directory,
-        lease: HostLease,
-        activations: Activations,
-        supervisor: HealthMonitor,
-        goals: LatencyTargets,
-        drain: Drain,
-        is_moving: Callable[[str], bool],
-        check_hosts: Callable[[], None],
-    ) -> None:
+    context: AgentContext
+    _: KW_ONLY
+    hosts: AgentHosts
+    directory: Directory
+    lease: HostLease
+    activations: Activations
+    supervisor: HealthMonitor
+    goals: LatencyTargets
+    drainer: Drain
+    is_moving: Callable[[str], bool]
+    check_hosts: Callable[[], None]
+
+    def __post_init__(self) -> None:
         """`check_hosts()` reloads the host records and notifies their listeners."""
-        self._context = context
-        self._host_id = context.host_id
-        self._group = context.group
-        self._now = context.group.clock.monotonic
-        self._hosts = hosts
-        self._directory = directory
-        self._lease = lease
-        self._activations = activations
-        self._supervisor = supervisor
-        self._goals = goals
-        self._drain = drain
-        self._is_moving = is_moving
-        self._check_hosts = check_hosts
-        self._tasks = TaskSet(context.group.own_loop, "agent request")
-        self._awaited = {context.host_id}
+        self._host_id = self.context.host_id
+        self._group = self.context.group
+        self._now = self.context.group.clock.monotonic
+        self._tasks = TaskSet(self.context.group.own_loop, "agent request")
+        self._awaited = {self.context.host_id}
         """Hosts whose first connection was waited for. If one is not connected now, it is down."""
         requests = self._group.requests
         requests.handle(DESCRIBE, self._on_describe)
@@ -126,19 +117,19 @@ class AgentRpc:
         The copy may lack the requester's binding, or the end of a move away from this host that the
         target has already acknowledged.
         """
-        found = self._activations.here.get(name) or self._directory.lookup(name)
-        if found is None or found.epoch < epoch or self._is_moving(name):
+        found = self.activations.here.get(name) or self.directory.lookup(name)
+        if found is None or found.epoch < epoch or self.is_moving(name):
             await self._group.read_point("linearizable", None)
 
     async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
         await self._hear_of(name, epoch)
-        here = self._activations.here
+        here = self.activations.here
         activation = here.get(name)
         shown: dict[str, Any]
         if activation is not None:
             shown = activation.describe()
-            shown["health"] = self._supervisor.of(activation)
-            if goals := self._goals.of(activation.cls):
+            shown["health"] = self.supervisor.of(activation)
+            if goals := self.goals.of(activation.cls):
                 shown["goals"] = goals
             shown["queued"] = [
                 {
@@ -151,15 +142,15 @@ class AgentRpc:
             if hasattr(activation, "state"):
                 shown["state"] = activation.state.statistics()
         else:
-            record = self._directory.lookup(name)
+            record = self.directory.lookup(name)
             if record is None:
                 return None
-            status = Status.PASSIVE.value if self._lease.covers(record) else "recovering"
+            status = Status.PASSIVE.value if self.lease.covers(record) else "recovering"
             if record.status in ("failed", "starting"):
                 status = record.status
             shown = {"name": name, "status": status, "epoch": record.epoch, "life": record.life}
             shown |= {"kind": record.kind, "mailbox": 0, "queued": []}
-        if failure := self._supervisor.last_failure(name, shown["life"]):
+        if failure := self.supervisor.last_failure(name, shown["life"]):
             shown["last_failure"] = failure
         shown["host"] = self._host_id
         return shown
@@ -176,9 +167,9 @@ class AgentRpc:
 
     async def _inspect_state(self, name: str, epoch: int, limit: int) -> dict[str, Any]:
         await self._hear_of(name, epoch)
-        activation = self._activations.activation_for(name, epoch)
+        activation = self.activations.activation_for(name, epoch)
         found: dict[str, Any] = {}
-        ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
+        ended: asyncio.Future[BaseException | None] = self.context.loop.create_future()
 
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
@@ -206,7 +197,7 @@ class AgentRpc:
 
         If that host cannot be reached, return anyway: its lease, or the deadline, is the bound.
         """
-        if not record.host or not self._directory.runs(record):
+        if not record.host or not self.directory.runs(record):
             return
         with suppress(QuorateError):
             await self._ask(record.host, GONE, [record.name, record.life], until)
@@ -216,8 +207,8 @@ class AgentRpc:
         until = self._now() + GONE_TIMEOUT_S
 
         async def work() -> bool:
-            while (found := self._directory.lookup(name)) and found.life == life:
-                if not await self._directory.wait(name, until):
+            while (found := self.directory.lookup(name)) and found.life == life:
+                if not await self.directory.wait(name, until):
                     return False
             return True
 
@@ -235,7 +226,7 @@ class AgentRpc:
         self._group.own_loop.check()
         until = self._now() + self._group.seconds(timeout)
         await self.catch_up(until)
-        if host not in (members := self._context.members()):
+        if host not in (members := self.context.members()):
             raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
         is_old = self._is_up(host) and self._group.versions.release_of(host) == OLD_RELEASE
         if is_old and None in change.values():
@@ -245,15 +236,15 @@ class AgentRpc:
             )
         await overrides.store(self._group, host, change, self._left_s(until))
         # A host that has just died keeps its row until its lease ends.
-        while host in self._hosts.rows and not self._is_up(host):
-            if not await self._hosts.changed.wait(until):
+        while host in self.hosts.rows and not self._is_up(host):
+            if not await self.hosts.changed.wait(until):
                 raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
         if self._is_up(host):  # earlier releases take the values from the request
             await self._ask(host, SETTINGS, [given, self._left_ms(until), IS_STORED], until)
         await self.catch_up(until)
 
     def _is_up(self, host: str) -> bool:
-        return host == self._host_id or self._context.is_up(host)
+        return host == self._host_id or self.context.is_up(host)
 
     async def catch_up(self, until: float) -> None:
         """Wait until this host has applied every change acknowledged earlier on any host.
@@ -261,11 +252,11 @@ class AgentRpc:
         Raises `Unavailable`.
         """
         await self._group.read_point("linearizable", self._left_s(until))
-        self._check_hosts()
+        self.check_hosts()
 
     async def hear_hosts(self, until: float) -> None:
         """Make every reachable host publish its newly registered classes, and then catch up."""
-        hosts = [host for host in self._context.members() if self._context.is_up(host)]
+        hosts = [host for host in self.context.members() if self.context.is_up(host)]
         max_wait = min(until, self._now() + COMING_S)
         await asyncio.gather(
             *(self._request_announcement(h, max_wait) for h in [self._host_id, *hosts])
@@ -274,16 +265,16 @@ class AgentRpc:
 
     async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
         """Give a member that has just started, or just registered a class, time to announce it."""
-        context, row = self._context, self._hosts.get(host)
+        context, row = self.context, self.hosts.get(host)
         if host not in context.members():
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
         if host not in self._awaited:
-            await self._hosts.changed.until(
+            await self.hosts.changed.until(
                 lambda: host in self._awaited or context.is_up(host), connects_until
             )
             self._awaited.add(host)
-            self._hosts.changed.notify()
+            self.hosts.changed.notify()
         if not self._is_up(host):
             return
         if row is None or row.classes.get(kind, 0) < version:
@@ -311,7 +302,7 @@ class AgentRpc:
                 await self.catch_up(until)
             else:  # the requester runs an earlier release, or changes nothing
                 await overrides.store(self._group, self._host_id, change, self._left_s(until))
-            await self._lease.tell(self._left_s(until))
+            await self.lease.tell(self._left_s(until))
             return True
 
         self._answer(work(), reply)
@@ -321,14 +312,14 @@ class AgentRpc:
 
         Raises `Timeout`, `NotFound`.
         """
-        seconds = self._context.settings.drain_timeout_s if timeout is None else timeout
+        seconds = self.context.settings.drain_timeout_s if timeout is None else timeout
         until = self._now() + self._group.seconds(seconds)
         await self.settings(host, {"draining": True}, seconds)
-        if host not in self._hosts.rows:
+        if host not in self.hosts.rows:
             return 0
         with OutcomeTracker(may_be_applied=True):  # the host stays marked as draining
             if host == self._host_id:
-                return await self._drain.run(until)
+                return await self.drainer.run(until)
             moved = int(await self._ask(host, DRAIN, [self._left_ms(until), IS_STORED], until))
             await self.catch_up(until)
         return moved
@@ -339,7 +330,7 @@ class AgentRpc:
         async def work() -> int:
             if IS_STORED not in args[1:]:  # the requester runs an earlier release
                 await self.settings(self._host_id, {"draining": True}, self._left_s(until))
-            return await self._drain.run(until)
+            return await self.drainer.run(until)
 
         self._answer(work(), reply)
 

@@ -7,6 +7,7 @@ The caller requests the stop once, and the agent's host reports the outcome. Wit
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import (
@@ -30,26 +31,21 @@ if TYPE_CHECKING:
 STOPPED_S: Final = 1.0
 
 
+@dataclass(eq=False, repr=False)
 class CallCanceller:
     """Cancels the calls of one host. `pending` has the asks that other hosts must answer."""
 
-    def __init__(
-        self,
-        context: AgentContext,
-        here: dict[str, Activation],
-        pending: dict[int, OutgoingMessage],
-        outbox: Outbox,
-        directory: Directory,
-    ) -> None:
-        self._directory = directory
-        self._context = context
-        self._clock = context.group.clock.monotonic
-        self._deadlines = context.group.deadlines
-        self._create_future = context.loop.create_future
-        self._host_id = context.host_id
-        self._here = here
-        self._pending = pending
-        self._outbox = outbox
+    context: AgentContext
+    here: dict[str, Activation]
+    pending: dict[int, OutgoingMessage]
+    outbox: Outbox
+    directory: Directory
+
+    def __post_init__(self) -> None:
+        self._clock = self.context.group.clock.monotonic
+        self._deadlines = self.context.group.deadlines
+        self._create_future = self.context.loop.create_future
+        self._host_id = self.context.host_id
 
     def put_off(self, message: OutgoingMessage, wait_s: float) -> None:
         """Set the message's deadline to `wait_s` from now."""
@@ -72,8 +68,8 @@ class CallCanceller:
             return future
         message.stopping = True
         self.put_off(message, STOPPED_S)
-        activation = self._here.get(message.target)
-        if message.id in self._pending:
+        activation = self.here.get(message.target)
+        if message.id in self.pending:
             envelope = [wire.CANCEL, message.id, message.target, self._host_id, 0, why]
             self.tell_host_of(message, envelope)
         elif activation is not None:
@@ -84,13 +80,13 @@ class CallCanceller:
 
     def late_error(self, message: OutgoingMessage, what: str) -> QuorateError:
         """Return the error for a call that is still on this host at its deadline."""
-        activation = self._here.get(message.target)
+        activation = self.here.get(message.target)
         turn = None if activation is None else activation.turn_of(message)
         if turn is not None and (turn.started_at or not turn.shared):
             return OutcomeUnknown(f"{what}: it was still running at the deadline")
-        if self._context.cut_off():
+        if self.context.cut_off():
             return Partitioned(f"{what}: this host cannot reach a majority; it was not handled")
-        if reason := self._directory.why_unplaced(message.target):
+        if reason := self.directory.why_unplaced(message.target):
             return Timeout(f"{what}: the call was not handled because {reason}")
         return Timeout(f"{what}: the call was not started by the deadline, and will not run")
 
@@ -101,18 +97,18 @@ class CallCanceller:
 
     def tell_host_of(self, message: OutgoingMessage, envelope: wire.Envelope) -> None:
         """Send an envelope to the host that handles the message."""
-        self._outbox.add(message.peer, envelope)
+        self.outbox.add(message.peer, envelope)
 
     def on_terms(self, peer: str, id_: int, timeout_ms: int, stops: bool) -> None:
         """Apply the timeout and the cancellation policy that the called method declares."""
-        message = self._pending.get(id_)
+        message = self.pending.get(id_)
         if message is not None:
             message.stops = stops
             if timeout_ms:
                 message.allow(timeout_ms / 1000)
         elif stops:  # the caller gave up before the terms arrived
             why = "its caller stopped waiting"
-            self._outbox.add(peer, [wire.CANCEL, id_, "", self._host_id, 0, why])
+            self.outbox.add(peer, [wire.CANCEL, id_, "", self._host_id, 0, why])
 
 
 def nobody_heard(future: asyncio.Future[Any]) -> None:

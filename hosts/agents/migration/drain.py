@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterator, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import QuorateError, Timeout
@@ -36,29 +37,24 @@ class Move(Protocol):
     ) -> Coroutine[Any, Any, object]: ...
 
 
+@dataclass(eq=False, repr=False)
 class Drain:
     """Drains one host."""
 
-    def __init__(
-        self,
-        context: AgentContext,
-        *,
-        lease: HostLease,
-        candidates: Candidates,
-        move: Move,
-        here: Mapping[str, Activation],
-    ) -> None:
-        self._context = context
-        self._group = context.group
-        self._now = context.group.clock.monotonic
-        self._lease = lease
-        self._candidates = candidates
-        self._move = move
-        self._here = here
+    context: AgentContext
+    _: KW_ONLY
+    lease: HostLease
+    candidates: Candidates
+    move: Move
+    here: Mapping[str, Activation]
+
+    def __post_init__(self) -> None:
+        self._group = self.context.group
+        self._now = self.context.group.clock.monotonic
 
     async def run(self, until: float) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
-        await self._lease.tell(max(0.1, until - self._now()))
+        await self.lease.tell(max(0.1, until - self._now()))
         streaming: dict[str, asyncio.Task[tuple[int, str]]] = {}
         """Agents that leave when their streams and shared turns have ended."""
         try:
@@ -73,18 +69,18 @@ class Drain:
     ) -> int:
         moved = 0
         problem = ""
-        while records := self._group.machine.agents_on(self._lease.lease, limit=PAGE_AGENTS):
+        while records := self._group.machine.agents_on(self.lease.lease, limit=PAGE_AGENTS):
             if self._now() >= until:
                 raise Timeout(
-                    f"{len(records)} agents are still on host {self._context.host_id!r}: "
+                    f"{len(records)} agents are still on host {self.context.host_id!r}: "
                     f"{problem or 'the deadline passed'}"
                 )
             names = [record.name for record in records if record.name not in streaming]
             for name in names:
-                activation = self._here.get(name)
+                activation = self.here.get(name)
                 if activation is not None and activation.long_turns():
                     work = self._move_one(name, until, until - self._now())
-                    streaming[name] = self._context.loop.create_task(work)
+                    streaming[name] = self.context.loop.create_task(work)
             waiting = iter([name for name in names if name not in streaming])
             workers = min(AT_ONCE_MOVES, len(names))
             results = await asyncio.gather(
@@ -111,23 +107,23 @@ class Drain:
         """Move an agent if it is still here. Returns (1 or 0, the error)."""
         left_s = until - self._now()
         record = self._group.machine.agent(name)
-        if left_s <= 0 or record is None or not self._lease.covers(record):
+        if left_s <= 0 or record is None or not self.lease.covers(record):
             return 0, ""
         try:
-            to = self._candidates.choose_for(record).id
+            to = self.candidates.choose_for(record).id
             timeout_s = min(longest_s, max(0.05, left_s))
-            await self._move(name, to, timeout=timeout_s, ends_streams=left_s <= longest_s)
+            await self.move(name, to, timeout=timeout_s, ends_streams=left_s <= longest_s)
         except QuorateError as error:
             return 0, str(error)
         return 1, ""
 
     async def leave(self, timeout_s: float) -> None:
         """Drain at shutdown for as long as another host can take agents, and log any failure."""
-        lease = self._lease.lease
+        lease = self.lease.lease
         if not lease or self._why_impossible() or not self._group.machine.agents_on_count(lease):
             return
-        self._lease.is_leaving = True
-        drain = self._context.loop.create_task(self.run(self._now() + timeout_s))
+        self.lease.is_leaving = True
+        drain = self.context.loop.create_task(self.run(self._now() + timeout_s))
         why = ""
         try:
             while not drain.done() and not (why := self._why_impossible()):
@@ -138,12 +134,12 @@ class Drain:
         if isinstance(end, asyncio.CancelledError):
             end = why
         if not isinstance(end, int):
-            self._context.on_problem(f"not all agents could be moved: {end}")
+            self.context.on_problem(f"not all agents could be moved: {end}")
 
     def _why_impossible(self) -> str:
         """Return why no agent can leave this host now, or an empty string."""
-        if self._context.cut_off():
+        if self.context.cut_off():
             return "this host cannot reach a majority"
-        if not self._candidates.anyone_else():
+        if not self.candidates.anyone_else():
             return "no other host that takes agents can be reached"
         return ""

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import (
@@ -77,6 +78,7 @@ COMING_S: Final = 2.0
 """How long a move waits for a reachable target that has just started to publish its classes."""
 
 
+@dataclass(eq=False, repr=False)
 class MigrationSource:
     """Moves agents away from one host.
 
@@ -85,41 +87,29 @@ class MigrationSource:
     inject faults with `on_step(name, step)`.
     """
 
-    def __init__(
-        self,
-        context: AgentContext,
-        bindings: Bindings,
-        *,
-        directory: Directory,
-        hosts: AgentHosts,
-        lease: HostLease,
-        classes: Classes,
-        activations: Activations,
-        inbox: Inbox,
-        check_hosts: Callable[[], None],
-        vouch: Callable[[str, int, int], None],
-        carry: Callable[[str, int, str, float], Awaitable[None]],
-    ) -> None:
-        self._context = context
-        self._group = context.group
-        self._now = context.group.clock.monotonic
-        self._bindings = bindings
-        self._directory = directory
-        self._hosts = hosts
-        self._lease = lease
-        self._classes = classes
-        self._activations = activations
-        self._inbox = inbox
-        self._check_hosts = check_hosts
-        self._vouch = vouch
-        self._carry = carry
+    context: AgentContext
+    bindings: Bindings
+    _: KW_ONLY
+    directory: Directory
+    hosts: AgentHosts
+    lease: HostLease
+    classes: Classes
+    activations: Activations
+    inbox: Inbox
+    check_hosts: Callable[[], None]
+    vouch: Callable[[str, int, int], None]
+    carry: Callable[[str, int, str, float], Awaitable[None]]
+
+    def __post_init__(self) -> None:
+        self._group = self.context.group
+        self._now = self.context.group.clock.monotonic
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
-        self._tasks = TaskSet(context.group.own_loop, "move")
+        self._tasks = TaskSet(self.context.group.own_loop, "move")
         self.on_step: Callable[[str, str], None] = _nothing
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
         self._stopped = False
-        context.group.requests.handle(MOVE, self._on_move)
+        self.context.group.requests.handle(MOVE, self._on_move)
 
     def is_moving(self, name: str) -> bool:
         """Return whether the agent is paused here for a move."""
@@ -151,34 +141,34 @@ class MigrationSource:
         until = self._now() + self._group.seconds(timeout)
         is_fresh = False
         while True:
-            record = self._directory.lookup(name)
+            record = self.directory.lookup(name)
             if not is_fresh and (record is None or record.host == to):  # possibly a stale copy
                 is_fresh = True
                 await self._group.read_point("linearizable", max(0.0, until - self._now()))
-                record = self._directory.lookup(name)
+                record = self.directory.lookup(name)
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
             await self._find_host(record, to, until)
-            if record.host == to and self._directory.runs(record):
+            if record.host == to and self.directory.runs(record):
                 return Location(to, record.epoch, "active")
             left_s = until - self._now()
             if left_s <= 0:
                 raise Timeout(
                     f"agent {name!r} was not moved to {to!r} in time; it stays on its current host"
                 )
-            if self._lease.covers(record):
+            if self.lease.covers(record):
                 work = self._from_here(record, to, strategy, until, ends_streams=ends_streams)
                 return await self._by(until, name, work)
-            if not self._directory.runs(record):
-                await self._directory.wait(name, min(until, self._now() + 0.2))
+            if not self.directory.runs(record):
+                await self.directory.wait(name, min(until, self._now() + 0.2))
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
-            if not ends_streams and self._hosts.speaks(record.host) > 1:
+            if not ends_streams and self.hosts.speaks(record.host) > 1:
                 order.append(ends_streams)
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:
                 return Location(str(answer[0]), int(answer[1]), "active")
-            await self._directory.wait(name, min(until, self._now() + AGAIN_S))
+            await self.directory.wait(name, min(until, self._now() + AGAIN_S))
 
     async def _by(self, until: float, name: str, work: Coroutine[Any, Any, Location]) -> Location:
         """Wait for a move until the caller's deadline. An unknown binding is still resolved
@@ -201,8 +191,8 @@ class MigrationSource:
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:
-            record = self._directory.lookup(str(name))
-            if record is None or not self._lease.covers(record):
+            record = self.directory.lookup(str(name))
+            if record is None or not self.lease.covers(record):
                 return None
             place = await self._from_here(
                 record, str(to), strategy, until, ends_streams=ends_streams != [False]
@@ -225,18 +215,18 @@ class MigrationSource:
         name = record.name
         row = await self._find_host(record, to, until)
         streams_until = self._now() + STREAMS_SHARE * (until - self._now())
-        activation = self._activations.here.get(name)
+        activation = self.activations.here.get(name)
         if activation is not None and activation.status is Status.STARTING:
             await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
-            activation = self._activations.here.get(name)
+            activation = self.activations.here.get(name)
             if activation is not None and activation.status is Status.STARTING:
                 raise Timeout(
                     f"agent {name!r} was not moved: its activation did not finish in time"
                 )
-        how = strategy or self._classes.find(record.kind).cls.migration
+        how = strategy or self.classes.find(record.kind).cls.migration
         if activation is not None:
             await wait_streams(activation, streams_until)
-            activation = self._activations.here.get(name)
+            activation = self.activations.here.get(name)
         if name in self._moving:
             raise Refused(f"agent {name!r} is already moving to {self._moving[name]!r}")
         self.on_step(name, "asked")
@@ -255,7 +245,7 @@ class MigrationSource:
             checkpoint = await checkpoint_of(activation, how)
             self.on_step(name, "checkpointed")
             await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
-            await self._carry(name, record.life, to, until)
+            await self.carry(name, record.life, to, until)
             self.on_step(name, "prepared")
             if activation is not None:
                 activation.give_away()
@@ -276,18 +266,18 @@ class MigrationSource:
         version = spec_of(record.spec).version
         max_wait = min(until, self._now() + COMING_S)
         while True:
-            row = self._hosts.get(to)
+            row = self.hosts.get(to)
             if row is not None and row.classes.get(record.kind, 0) >= version:
                 return row
-            comes = to == self._context.host_id or self._context.is_up(to)
+            comes = to == self.context.host_id or self.context.is_up(to)
             if not comes or self._now() >= max_wait:
                 break
-            await self._directory.wait(record.name, min(max_wait, self._now() + AGAIN_S))
-            self._check_hosts()
+            await self.directory.wait(record.name, min(max_wait, self._now() + AGAIN_S))
+            self.check_hosts()
         if row is None:
             raise NotFound(
                 f"no host {to!r} runs agents now; the available hosts are: "
-                f"{', '.join(self._hosts.rows)}"
+                f"{', '.join(self.hosts.rows)}"
             )
         raise Refused(
             f"host {to!r} cannot run {record.kind!r} version {version}: it has "
@@ -305,7 +295,7 @@ class MigrationSource:
         self.on_step(record.name, "binding")
         try:
             left_s = max(0.05, until - self._now())
-            return await self._bindings.bind(
+            return await self.bindings.bind(
                 record.name, record.epoch, row.id, row.lease, "move", timeout=left_s
             )
         except OutcomeUnknown as error:
@@ -319,10 +309,10 @@ class MigrationSource:
         Either the rebinding is refused because the move happened, or it fences out the delayed
         move. Raises `error` if the outcome stays unknown.
         """
-        while self._lease.lease == record.lease and not self._stopped:
+        while self.lease.lease == record.lease and not self._stopped:
             outcome = None
             try:
-                await self._bindings.bind(
+                await self.bindings.bind(
                     record.name,
                     record.epoch,
                     record.host,
@@ -332,7 +322,7 @@ class MigrationSource:
                 )
             except Refused:  # the epoch changed: the move happened, or the agent died
                 await asyncio.sleep(0)
-                now = self._directory.lookup(record.name)
+                now = self.directory.lookup(record.name)
                 if now is not None and now.host == row.id:
                     return now
                 break  # it may have been on the target meanwhile
@@ -350,12 +340,12 @@ class MigrationSource:
         name = record.name
         self._counts["stayed"] += 1
         self._moving.pop(name, None)
-        if activation is not None and self._activations.here.get(name) is activation:
+        if activation is not None and self.activations.here.get(name) is activation:
             if activation.status is Status.MIGRATING:
                 activation.become(LifecycleEvent.STAYS)
             activation.take_back()
             activation.resume()
-        self._inbox.stays(name)
+        self.inbox.stays(name)
         self._answer_forget(to, name, record.life)
 
     def _answer_forget(self, to: str, name: str, life: int) -> None:
@@ -374,7 +364,7 @@ class MigrationSource:
             self._leave(activation.record, record)
         else:
             self._moving.pop(activation.name, None)
-            self._activations.lose(activation)
+            self.activations.lose(activation)
 
     def _leave(self, former: AgentRecord, record: AgentRecord) -> None:
         """Forward the waiting messages, in order, once the agent is bound to its new host."""
@@ -382,10 +372,10 @@ class MigrationSource:
         if self._moving.pop(name, None) is None:
             return
         self._counts["moved"] += 1
-        self._vouch(name, former.epoch, record.epoch)
-        activation = self._activations.take_away(name)
+        self.vouch(name, former.epoch, record.epoch)
+        activation = self.activations.take_away(name)
         waiting = [] if activation is None else activation.drop(LifecycleEvent.MOVED)
-        self._inbox.hand_on(name, record.host, record.epoch, waiting)
+        self.inbox.hand_on(name, record.host, record.epoch, waiting)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

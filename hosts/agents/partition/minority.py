@@ -8,6 +8,7 @@ what the minority side did. A paused agent gives its callers a definite error in
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.core.errors import Partitioned
@@ -62,30 +63,24 @@ class _Detached:
         self.stands_in = stands_in
 
 
+@dataclass(eq=False, repr=False)
 class Minority:
     """The partition handling of one host. `check` is called a few times a second."""
 
-    def __init__(
-        self,
-        context: AgentContext,
-        *,
-        directory: Directory,
-        hosts: AgentHosts,
-        lease: HostLease,
-        classes: Classes,
-        activations: Activations,
-    ) -> None:
-        self._context = context
-        self._directory = directory
-        self._hosts = hosts
-        self._lease = lease
-        self._classes = classes
-        self._activations = activations
+    context: AgentContext
+    _: KW_ONLY
+    directory: Directory
+    hosts: AgentHosts
+    lease: HostLease
+    classes: Classes
+    activations: Activations
+
+    def __post_init__(self) -> None:
         self._detached: dict[str, _Detached] = {}
         self.kept: deque[ApartReport] = deque(maxlen=REPORTS_KEPT)
 
     def policy_of(self, record: AgentRecord) -> str:
-        cls = self._classes.get(record.kind)
+        cls = self.classes.get(record.kind)
         of_class = "pause_minority" if cls is None else cls.cls.partition
         return policies.policy_of(spec_of(record.spec).partition, of_class)
 
@@ -93,11 +88,11 @@ class Minority:
 
     def check(self) -> None:
         """Check whether this host has lost or regained the majority, and update its agents."""
-        if self._lease.valid() or not self._context.cut_off():
-            if self._detached and not self._context.cut_off():
+        if self.lease.valid() or not self.context.cut_off():
+            if self._detached and not self.context.cut_off():
                 self._meet()
             return
-        for activation in list(self._activations.here.values()):
+        for activation in list(self.activations.here.values()):
             if home_of(activation.name) is not None or activation.degraded:
                 continue
             policy = policies.policy_of(activation.spec.partition, activation.cls.cls.partition)
@@ -107,7 +102,7 @@ class Minority:
                 self._refuse_waiting(activation)
 
     def _go_on(self, activation: Activation, policy: str, *, stands_in: bool) -> None:
-        wall = self._context.group.clock.wall()
+        wall = self.context.group.clock.wall()
         self._detached[activation.name] = _Detached(activation, wall, stands_in=stands_in)
         activation.degraded = True
         activation.read_only = not policies.may_write(policy)
@@ -120,7 +115,7 @@ class Minority:
                 activation.queue.remove(message)
                 message.fail(
                     Partitioned(
-                        f"agent {activation.name!r} is paused: its host {self._context.host_id!r} "
+                        f"agent {activation.name!r} is paused: its host {self.context.host_id!r} "
                         "cannot reach a majority; the message was not handled"
                     )
                 )
@@ -130,16 +125,16 @@ class Minority:
 
         Returns None if the agent's policy is to pause, or if no reachable host can run it.
         """
-        if not self._context.cut_off() or not policies.goes_on(self.policy_of(record)):
+        if not self.context.cut_off() or not policies.goes_on(self.policy_of(record)):
             return None
         able = [
             row.id
-            for row in self._hosts.rows.values()
+            for row in self.hosts.rows.values()
             if record.kind in row.classes
-            and (row.id == self._context.host_id or self._context.is_up(row.id))
+            and (row.id == self.context.host_id or self.context.is_up(row.id))
         ]
-        if self._classes.get(record.kind) is not None:
-            able.append(self._context.host_id)
+        if self.classes.get(record.kind) is not None:
+            able.append(self.context.host_id)
         return policies.stand_in(record.name, record.host, able)
 
     def activation_for(self, record: AgentRecord) -> Activation | None:
@@ -147,11 +142,11 @@ class Minority:
         found = self._detached.get(record.name)
         if found is not None:
             return found.activation
-        if self._lease.valid() or self.stand_in(record) != self._context.host_id:
+        if self.lease.valid() or self.stand_in(record) != self.context.host_id:
             return None
-        here = self._activations.here.get(record.name)
+        here = self.activations.here.get(record.name)
         if here is None:
-            here = self._activations.bring_up(record._replace(status="placed"))
+            here = self.activations.bring_up(record._replace(status="placed"))
             self._go_on(here, self.policy_of(record), stands_in=True)
         return here
 
@@ -159,7 +154,7 @@ class Minority:
 
     def on_held(self) -> None:
         """Return agents to normal operation if the lease survived, so that no host took over."""
-        lease = self._lease.lease
+        lease = self.lease.lease
         for name, one in list(self._detached.items()):
             if not one.stands_in and one.activation.record.lease == lease:
                 del self._detached[name]
@@ -169,30 +164,30 @@ class Minority:
 
     def _meet(self) -> None:
         """After a partition, end and report the activations that are no longer bound here."""
-        if self._context.cut_off():
+        if self.context.cut_off():
             return
-        lease = self._lease.lease
+        lease = self.lease.lease
         for name, one in list(self._detached.items()):
             activation = one.activation
             if not one.stands_in and lease and activation.record.lease == lease:
                 continue  # it is not yet known whether the lease survived
             del self._detached[name]
             self._report(one)
-            if self._activations.here.get(name) is activation:
+            if self.activations.here.get(name) is activation:
                 activation.degraded = activation.read_only = False
-                self._activations.lose(activation)
+                self.activations.lose(activation)
 
     def _report(self, one: _Detached) -> None:
         activation = one.activation
-        now = self._directory.lookup(activation.name)
+        now = self.directory.lookup(activation.name)
         self.kept.append(
             ApartReport(
                 activation.name,
                 policies.policy_of(activation.spec.partition, activation.cls.cls.partition),
-                self._context.host_id,
+                self.context.host_id,
                 activation.epoch,
                 one.since,
-                self._context.group.clock.wall(),
+                self.context.group.clock.wall(),
                 activation.turns - one.turns_before,
                 activation.commits > one.writes_before,
                 "" if now is None else now.host,

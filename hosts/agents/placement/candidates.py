@@ -8,6 +8,7 @@ for load changes. A choice is counted immediately, before the group applies it.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from quorate.core.clock import Clock
@@ -25,31 +26,23 @@ from quorate.hosts.model.classes import BUILT_IN
 LOADS_S: Final = 0.25
 
 
+@dataclass(eq=False, repr=False)
 class Candidates:
     """The candidate hosts. `rows()` returns them by ID, and `version()` changes when they do."""
 
-    def __init__(
-        self,
-        host_id: str,
-        *,
-        machine: Callable[[], Machine],
-        rows: Callable[[], Mapping[str, HostRow]],
-        version: Callable[[], int],
-        occupancy: Occupancy,
-        meter: LoadMeter,
-        is_up: Callable[[str], bool],
-        rtt_s: Callable[[str], float | None],
-        clock: Clock,
-    ) -> None:
-        self._id = host_id
-        self._machine = machine
-        self._rows = rows
-        self._version = version
-        self._is_up = is_up
-        self._rtt_s = rtt_s
-        self._now = clock.monotonic
-        self.occupancy = occupancy
-        self.meter = meter
+    host_id: str
+    _: KW_ONLY
+    machine: Callable[[], Machine]
+    rows: Callable[[], Mapping[str, HostRow]]
+    version: Callable[[], int]
+    occupancy: Occupancy
+    meter: LoadMeter
+    is_up: Callable[[str], bool]
+    rtt_s: Callable[[str], float | None]
+    clock: Clock
+
+    def __post_init__(self) -> None:
+        self._now = self.clock.monotonic
         self._pool = HostPool(())
         self._made_of = -1
         self._made_at = float("-inf")
@@ -69,15 +62,15 @@ class Candidates:
 
     def pool(self) -> HostPool:
         """Return the current views of the hosts."""
-        version = self._version()
+        version = self.version()
         if version != self._made_of or (self._dirty and self._now() - self._made_at >= LOADS_S):
-            self._pool = HostPool(map(self._view, self._rows().values()))
+            self._pool = HostPool(map(self._view, self.rows().values()))
             self._leases = tuple(one.lease for one in self._pool.hosts)
             self._made_of, self._made_at, self._dirty = version, self._now(), False
         return self._pool
 
     def _view(self, row: HostRow) -> HostView:
-        own = row.id == self._id
+        own = row.id == self.host_id
         return HostView(
             row.id,
             row.lease,
@@ -86,8 +79,8 @@ class Candidates:
             row.classes,
             self.meter.load(row.id),
             row.draining,
-            own or self._is_up(row.id),
-            0.0 if own else self._rtt_s(row.id),
+            own or self.is_up(row.id),
+            0.0 if own else self.rtt_s(row.id),
         )
 
     def snapshot(self) -> tuple[HostPool, Counts]:
@@ -97,13 +90,13 @@ class Candidates:
 
     def where(self, name: str) -> str:
         """Return the host of an agent, or "" if it has none."""
-        record = self._machine().agent(name)
+        record = self.machine().agent(name)
         return "" if record is None else record.host
 
     def anyone_else(self) -> bool:
         """Whether another host that takes agents can be reached."""
         views = self.pool().views
-        return any(v.reachable and not v.draining and v.id != self._id for v in views)
+        return any(v.reachable and not v.draining and v.id != self.host_id for v in views)
 
     # --- choosing ---------------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ import math
 import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -49,27 +50,21 @@ class Report(NamedTuple):
     """When it was received, by this host's monotonic clock."""
 
 
+@dataclass(eq=False, repr=False)
 class LoadMeter:
     """The load of all hosts. Reports go to `members()`. `on_notification()` signals any change."""
 
-    def __init__(
-        self,
-        host_id: str,
-        *,
-        clock: Clock,
-        scheduler: Scheduler,
-        send: Send,
-        members: Callable[[], tuple[str, ...]],
-        probe: Probe,
-        on_notification: Callable[[], object] = lambda: None,
-    ) -> None:
-        self._id = host_id
-        self._now = clock.monotonic
-        self._scheduler = scheduler
-        self._send = send
-        self._members = members
-        self._probe = probe
-        self._on_notification = on_notification
+    host_id: str
+    _: KW_ONLY
+    clock: Clock
+    scheduler: Scheduler
+    send: Send
+    members: Callable[[], tuple[str, ...]]
+    probe: Probe
+    on_notification: Callable[[], object] = lambda: None
+
+    def __post_init__(self) -> None:
+        self._now = self.clock.monotonic
         self._reports: dict[str, Report] = {}
         self._lag_s = 0.0
         self._sample_timer: Timer | None = None
@@ -83,7 +78,7 @@ class LoadMeter:
         if self._tell is None:
             self._measure(1.0)
             self._plan_check()
-            self._tell = self._scheduler.call_later(0.0, self._on_tell)
+            self._tell = self.scheduler.call_later(0.0, self._on_tell)
 
     def stop(self) -> None:
         for timer in (self._sample_timer, self._tell):
@@ -101,18 +96,18 @@ class LoadMeter:
             self._lag_s = max(late_s, self._lag_s * LAG_FADES)
             self._plan_check()
 
-        self._sample_timer = self._scheduler.call_later(LAG_CHECK_S, on_check)
+        self._sample_timer = self.scheduler.call_later(LAG_CHECK_S, on_check)
 
     def _measure(self, part: float) -> None:
-        reading: LoadSample = self._probe()
-        former = self._reports.get(self._id)
+        reading: LoadSample = self.probe()
+        former = self._reports.get(self.host_id)
         cpu = max(reading.cpu_machine, reading.cpu_process)
         if former is not None:
             cpu = former.load.cpu + part * (cpu - former.load.cpu)
         memory = reading.memory
         if former is not None:
             memory = former.load.memory + part * (memory - former.load.memory)
-        self._reports[self._id] = Report(
+        self._reports[self.host_id] = Report(
             Load(cpu, memory, self._lag_s),
             reading.memory_mb,
             reading.process_mb,
@@ -123,21 +118,21 @@ class LoadMeter:
     # --- reporting --------------------------------------------------------------------------------
 
     def _on_tell(self) -> None:
-        self._tell = self._scheduler.call_later(TELL_S, self._on_tell)
+        self._tell = self.scheduler.call_later(TELL_S, self._on_tell)
         self._measure(SMOOTHING)
         message = self.message()
-        members = self._members()
+        members = self.members()
         for peer in members:
-            if peer != self._id:
-                was_sent = self._send(peer, message, Lane.NORMAL)
+            if peer != self.host_id:
+                was_sent = self.send(peer, message, Lane.NORMAL)
                 self._counts["told" if was_sent else "not_told"] += 1
-        for gone in set(self._reports) - set(members) - {self._id}:
+        for gone in set(self._reports) - set(members) - {self.host_id}:
             del self._reports[gone]
-        self._on_notification()
+        self.on_notification()
 
     def message(self) -> dict[str, Any]:
         """Return this host's report as a message."""
-        own = self._reports[self._id]
+        own = self._reports[self.host_id]
         return {
             "type": TYPE,
             "cpu": round(own.load.cpu * 1000),
@@ -155,13 +150,13 @@ class LoadMeter:
             raise ProtocolError(
                 f"{TYPE} of {peer!r}: {', '.join(FIELDS)} must be non-negative integers"
             )
-        if peer not in self._members():
+        if peer not in self.members():
             return
         cpu, memory, lag_ms, memory_mb, process_mb, cores = (int(value or 0) for value in values)
         load = Load(min(1.0, cpu / 1000), min(1.0, memory / 1000), lag_ms / 1000)
         self._reports[peer] = Report(load, memory_mb, process_mb, cores, self._now())
         self._counts["heard"] += 1
-        self._on_notification()
+        self.on_notification()
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -186,7 +181,7 @@ class LoadMeter:
         return {"memory_mb": float(math.floor(found.memory_mb)), "cpu": float(found.cores)}
 
     def statistics(self) -> dict[str, Any]:
-        own = self._reports.get(self._id)
+        own = self._reports.get(self.host_id)
         now = self._now()
         known = sum(1 for report in self._reports.values() if now - report.at_s < STALE_S)
         return {

@@ -19,10 +19,10 @@ from tests.scenarios import FAST, run_scenario
 
 def cut_of_the_ring(collector):
     """Ignore absent members as earlier releases do, whose hosts share the cluster in an upgrade."""
-    ring, host = collector._key_owners.ring, collector._host_id
+    ring, host = collector.key_owners.ring, collector.host_id
     if ring is None or ring.before is not None or host not in ring.hosts:
         return {}
-    return collector._knowledge.stable(host, ring.hosts, ring.epoch)
+    return collector.knowledge.stable(host, ring.hosts, ring.epoch)
 
 
 def keys_back_after_a_partition(apart_s):

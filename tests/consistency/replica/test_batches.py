@@ -23,8 +23,8 @@ def history(seed: int) -> list[object]:
     config = ReplicaConfig(flush_s=0.3, cache_keys_max=rng.choice((2, 100)))
     town = ReplicaCluster("a", "b", "c", definitions=stores, config=config)
     for place in town.places.values():
-        place.replica.merger._on_change = tell = lambda *change: changes.append(change)
-        place.replica.merger._observer = lambda store, tell=tell: tell
+        place.replica.merger.on_change = tell = lambda *change: changes.append(change)
+        place.replica.merger.observer = lambda store, tell=tell: tell
     for _ in range(300):
         place, store, key = town[rng.choice("abc")], rng.choice("sst"), rng.choice("klm")
         op, amount = rng.choice(("increment", "increment", "decrement")), rng.randrange(5)
