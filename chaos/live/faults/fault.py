@@ -15,7 +15,6 @@ from random import Random
 from typing import Any, ClassVar, NamedTuple, Protocol
 
 from quorate.chaos.live.cluster.links import Condition, Pair
-from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
 
 ORDER_S = 12.0
@@ -159,8 +158,6 @@ class Fault(ABC):
     cannot: ClassVar[str]
     needs: ClassVar[str] = ""
     """The feature that the workload must have: "agents", or "" for none."""
-    mark: ClassVar[str] = ""
-    """The label of the affected host in the picture. Defaults to `name`."""
     hosts_min: ClassVar[int] = 2
     """The smallest cluster to which the fault applies."""
 
@@ -181,16 +178,6 @@ class Fault(ABC):
     @abstractmethod
     async def end(self, scene: Scene) -> None:
         """Undo the fault. This method is idempotent."""
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        """Return an example of the fault on these hosts."""
-        return Picture(tuple(hosts), {}, {hosts[0]: cls.mark or cls.name})
-
-    @classmethod
-    def picture(cls, hosts: Sequence[str] = ("a", "b", "c")) -> str:
-        """Return the illustration as SVG."""
-        return cls.draw(hosts).svg(cls.name)
 
 
 class ActiveFault(Fault):

@@ -8,11 +8,10 @@ operators: one change at a time, and a disk is erased only after its host has le
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, Scene, Shown
-from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
 
 EVERY_S = 0.5
@@ -37,10 +36,6 @@ class Compaction(ActiveFault):
             self.acts += int(answer.get("done", 0))
         await scene.sleep(EVERY_S)
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, dict.fromkeys(hosts, "snapshot"))
-
 
 class Transfer(ActiveFault):
     name = "transfer"
@@ -56,10 +51,6 @@ class Transfer(ActiveFault):
             self.acts += int(answer.get("done", 0))
         await scene.sleep(scene.rng.uniform(0.5, 1.5))
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, {hosts[0]: "leads", hosts[1]: "leads next"})
-
 
 class Membership(ActiveFault):
     """Replaces hosts one at a time.
@@ -69,7 +60,6 @@ class Membership(ActiveFault):
     """
 
     name = "membership"
-    mark = "removed, new"
     does = (
         "One host at a time, possibly the leader, hands over and leaves, is wiped, and is added "
         "as a new member."
@@ -181,14 +171,9 @@ class AgentMoves(ActiveFault):
             self.acts += int(answer.get("done", 0))
         await scene.sleep(EVERY_S)
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, dict.fromkeys(hosts, "agents move"))
-
 
 class Drain(Fault):
     name = "drain"
-    mark = "drained"
     does = "Moves all agents off one host, and places none there until the fault ends."
     cannot = "A host that cannot complete the drain keeps its agents."
     needs = "agents"

@@ -15,7 +15,6 @@ from typing import Any, ClassVar
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults import partitions
 from quorate.chaos.live.faults.fault import ActiveFault, Counters, Fault, Scene, Shown
-from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
 
@@ -125,12 +124,6 @@ class LinkFault(Fault):
         changed, self._changes = self._changes, {}
         if changed:
             await scene.cluster.links.heal(list(changed))
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        chosen = cls.choose(hosts, Random(DRAWN_WITH), hosts[0])
-        marks = {hosts[0]: "leader"} if cls.wants == "leader" else {}
-        return Picture(tuple(hosts), {p: c.kind for p, c in chosen.items()}, marks)
 
 
 def _touched_most(changes: Mapping[Pair, Condition]) -> list[str]:
@@ -275,11 +268,6 @@ class Flapping(ActiveFault):
             await self.stop_acting()
         finally:
             await shield(scene.cluster.links.heal(self.affected.pairs))
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        around = partitions.around(hosts[0], hosts)
-        return Picture(tuple(hosts), dict.fromkeys(around, "refused"), {hosts[0]: "off and on"})
 
 
 # --- one condition --------------------------------------------------------------------------------

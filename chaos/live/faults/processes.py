@@ -6,11 +6,10 @@ When a fault ends, stopped hosts restart on their unchanged disks, and paused ho
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, Scene, Shown
-from quorate.chaos.live.faults.picture import Picture
 from quorate.chaos.process.errors import LabError
 
 NO_POWER = "The kernel keeps running, so writes that were not synced are not lost."
@@ -54,7 +53,6 @@ class Stop(Kill):
 
 class Pause(Fault):
     name = "pause"
-    mark = "SIGSTOP"
     does = "Pauses one host with SIGSTOP until the fault ends. Its connections stay open."
     cannot = "The host's clocks keep running, whereas suspending a machine stops one of them."
 
@@ -104,10 +102,6 @@ class RestartAll(Fault):
         down = [host for host in self.affected.hosts if host not in scene.cluster.up]
         await asyncio.gather(*(scene.cluster.start_host(host) for host in down))
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts), {}, dict.fromkeys(hosts, "kill -9"))
-
 
 class RollingRestart(ActiveFault):
     name = "rolling-restart"
@@ -135,11 +129,6 @@ class RollingRestart(ActiveFault):
             for host in self.affected.hosts:
                 await scene.cluster.start_host(host)
 
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        marks = {host: f"{number}." for number, host in enumerate(hosts, 1)}
-        return Picture(tuple(hosts), {}, marks)
-
 
 class Nothing(Fault):
     name = "none"
@@ -155,7 +144,3 @@ class Nothing(Fault):
 
     async def end(self, scene: Scene) -> None:
         return
-
-    @classmethod
-    def draw(cls, hosts: Sequence[str]) -> Picture:
-        return Picture(tuple(hosts))

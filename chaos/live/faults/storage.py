@@ -63,21 +63,18 @@ class Inside(Fault):
 
 class DiskFull(Inside):
     name = "disk-full"
-    mark = "no space"
     does = "Fails every commit of one host for lack of disk space."
     cannot = NOT_THE_DISK
 
 
 class FsyncFails(Inside):
     name = "fsync-fails"
-    mark = "fsync fails"
     does = "Fails a commit of one host after its pages are written. The host must then stop."
     cannot = NOT_THE_DISK
 
 
 class FsyncSlow(Inside):
     name = "fsync-slow"
-    mark = "slow disk"
     does = "Every commit of one host takes 50 to 800 ms longer."
     cannot = NOT_THE_DISK
 
@@ -87,7 +84,6 @@ class FsyncSlow(Inside):
 
 class ClockJump(Inside):
     name = "clock-jump"
-    mark = "wall clock"
     does = "Shifts one host's wall clock by 2 s, a minute or an hour, in either direction."
     cannot = "The monotonic clock and the clocks of other processes do not jump."
 

@@ -5,7 +5,6 @@ reported as such.
 from __future__ import annotations
 
 import asyncio
-import xml.etree.ElementTree as ElementTree
 
 import pytest
 
@@ -101,14 +100,9 @@ def test_a_fault_can_be_cancelled_while_it_begins(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_fault_has_a_limitation_and_a_picture(name: str) -> None:
+def test_a_fault_has_a_description_and_a_limitation(name: str) -> None:
     fault = FAULTS[name]
     assert fault.does.endswith(".") and len(fault.cannot) > 20
-    for hosts in ("abc", "abcde"):
-        drawing = ElementTree.fromstring(fault.picture(tuple(hosts)))
-        arrows = [one for one in drawing.iter() if one.tag.endswith("polygon")]
-        assert len(arrows) == len(hosts) * (len(hosts) - 1)
-        assert bool(fault.draw(tuple(hosts)).text()) is (name != "none")
 
 
 @pytest.mark.runner(run=run_virtual)
