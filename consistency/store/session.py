@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from types import TracebackType
-from typing import Protocol, Self
+from typing import TYPE_CHECKING, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
@@ -16,23 +16,8 @@ from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import UsageError
 from quorate.core.group.cancel_scope import CancelScope
 
-
-class SessionKeys(Protocol):
-    """Signs and verifies session tokens."""
-
-    async def ready(self, timeout: float | None = None) -> None:
-        """Fetch the cluster's signing key if necessary. Raises `Unavailable`."""
-        ...
-
-    def is_ready(self) -> bool: ...
-
-    def token(self, past: Past) -> bytes: ...
-
-    def read(self, token: bytes) -> Past: ...
-
-    def prune(self, past: Past) -> Past:
-        """Return `past` without the updates that every owner has on disk."""
-        ...
+if TYPE_CHECKING:
+    from quorate.consistency.store.keyring import Keyring
 
 
 class Session:
@@ -54,7 +39,7 @@ class Session:
 
     _scope: CancelScope | None = None
 
-    def __init__(self, keys: SessionKeys, token: bytes | None = None) -> None:
+    def __init__(self, keys: Keyring, token: bytes | None = None) -> None:
         self._keys = keys
         self._vector: dict[int, int] = {}
         self._strong = 0

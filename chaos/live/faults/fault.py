@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple
 
-from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.cluster.cluster import LabCluster
+from quorate.chaos.live.cluster.links import Pair
 from quorate.chaos.process.errors import LabError
 
 ORDER_S = 12.0
@@ -23,48 +24,7 @@ Counters = Mapping[str, Mapping[str, Any]]
 """The counters of each responsive host; see `quorate.chaos.live.cluster.host_faults.counters`."""
 
 
-class LinksApi(Protocol):
-    """The part of `quorate.chaos.live.cluster.links.Links` that faults use."""
-
-    @property
-    def state(self) -> Mapping[Pair, Condition]: ...
-    async def apply(self, changes: Mapping[Pair, Condition]) -> None: ...
-    async def heal(self, pairs: Sequence[Pair] | None = None) -> None: ...
-
-
-class ClusterApi(Protocol):
-    """The part of `quorate.chaos.live.cluster.cluster.LabCluster` that faults use."""
-
-    paused: set[str]
-    inside: dict[str, set[str]]
-
-    @property
-    def hosts(self) -> tuple[str, ...]: ...
-    @property
-    def links(self) -> LinksApi: ...
-    @property
-    def up(self) -> set[str]: ...
-    @property
-    def answering(self) -> list[str]: ...
-    @property
-    def addresses(self) -> Mapping[str, str]: ...
-    def lives(self, host: str) -> int: ...
-    def standing(self, host: str) -> bool: ...
-    def pause(self, host: str) -> None: ...
-    def resume(self, host: str) -> None: ...
-    async def start_host(self, host: str) -> None: ...
-    async def kill(self, host: str) -> None: ...
-    async def terminate(self, host: str) -> int: ...
-    async def wipe(self, host: str) -> None: ...
-    async def order(
-        self, host: str, do: str, timeout_s: float = ..., **fields: Any
-    ) -> dict[str, Any]: ...
-    async def counters(self) -> Counters: ...
-    async def leader(self, within_s: float = ...) -> str: ...
-    async def heal(self) -> None: ...
-
-
-async def inject_fault(cluster: ClusterApi, host: str, which: str, **fields: Any) -> dict[str, Any]:
+async def inject_fault(cluster: LabCluster, host: str, which: str, **fields: Any) -> dict[str, Any]:
     """Inject a fault into a host's process.
 
     Args:
@@ -90,7 +50,7 @@ async def inject_fault(cluster: ClusterApi, host: str, which: str, **fields: Any
 class Scene:
     """The context of a fault: the cluster, a random generator and a sleep function."""
 
-    cluster: ClusterApi
+    cluster: LabCluster
     rng: Random
     sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep
     taken: set[str] = field(default_factory=set[str])

@@ -18,8 +18,9 @@ from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 from typing import Any
 
+from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.faults.catalogue import fault_of
-from quorate.chaos.live.faults.fault import ClusterApi, Fault, Scene, Shown
+from quorate.chaos.live.faults.fault import Fault, Scene, Shown
 from quorate.chaos.live.nemesis.schedule import Pace, Plan, check_plan
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
@@ -48,7 +49,7 @@ class _Begun:
 class Nemesis:
     """Executes a fault plan. Raises `UsageError` if the cluster is too small for it."""
 
-    cluster: ClusterApi
+    cluster: LabCluster
     plan: Plan
     rng: Random
     on_fault: OnFault
