@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
 from quorate.core.clock import Scheduler
-from quorate.core.errors import UsageError
 from quorate.core.storage.sorted_table import SortedTable
 
 Op = tuple[str, bytes, bytes | None, bool]
@@ -79,10 +78,6 @@ class DiskModel:
                 complete()
 
         scheduler.call_later(latency_s, poll)
-
-
-def no_table(table: str, tables: Iterable[str]) -> UsageError:
-    return UsageError(f"this store has no table {table!r}; its tables are {', '.join(tables)}")
 
 
 def apply_op(tables: dict[str, SortedTable[bytes]], op: Op) -> None:

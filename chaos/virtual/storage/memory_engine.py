@@ -19,11 +19,9 @@ from quorate.chaos.virtual.storage.disk_model import (
     Tables,
     apply_op,
     apply_op_to_dicts,
-    no_table,
 )
 from quorate.core.clock import Scheduler
 from quorate.core.errors import (
-    CorruptStorage,
     InvariantBroken,
     LimitExceeded,
     QuorateError,
@@ -31,7 +29,7 @@ from quorate.core.errors import (
     StorageFailed,
     StorageFull,
 )
-from quorate.core.storage.engine import Done, Record, Writer, check_record
+from quorate.core.storage.engine import Done, Record, Writer, check_record, no_table
 from quorate.core.storage.sorted_table import SortedTable
 
 
@@ -89,7 +87,6 @@ class MemoryEngine:
         self._refusal: QuorateError | None = None
         self._crashed = False
         self._platter: Tables | None = None
-        self._corrupt: set[tuple[str, bytes]] = set()
         self._counts = {"commits": 0, "records": 0, "full": 0}
 
     @classmethod
@@ -190,8 +187,6 @@ class MemoryEngine:
     def get(self, table: str, key: bytes) -> bytes | None:
         if self._refusal is not None:
             raise self._refusal
-        if (table, key) in self._corrupt:
-            raise self._damaged(table, key)
         return self._table(table).records.get(key)
 
     def scan(
@@ -210,8 +205,6 @@ class MemoryEngine:
         for key, value in self._table(table).scan(start, stop, reverse=reverse):
             if limit is not None and len(found) >= limit:
                 break
-            if (table, key) in self._corrupt:
-                raise self._damaged(table, key)
             found.append((key, value))
             if bytes_max is not None:
                 bytes_max -= len(key) + len(value)
@@ -257,13 +250,6 @@ class MemoryEngine:
     def image(self) -> DiskImage:
         """The committed state now."""
         return DiskImage({name: dict(table.records) for name, table in self._tables.items()})
-
-    def corrupt(self, table: str, key: bytes) -> None:
-        """From now on reading this record raises CorruptStorage."""
-        self._corrupt.add((table, key))
-
-    def _damaged(self, table: str, key: bytes) -> CorruptStorage:
-        return CorruptStorage(f"the record {key.hex()} of table {table!r} fails its checksum")
 
     # --- copies, statistics and shutdown ----------------------------------------------------------
 

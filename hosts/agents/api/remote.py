@@ -75,9 +75,9 @@ class AgentRpc:
     drainer: Drain
     is_moving: Callable[[str], bool]
     check_hosts: Callable[[], None]
+    """Reloads the host records and notifies their listeners."""
 
     def __post_init__(self) -> None:
-        """`check_hosts()` reloads the host records and notifies their listeners."""
         self._host_id = self.context.host_id
         self._group = self.context.group
         self._now = self.context.group.clock.monotonic

@@ -246,10 +246,6 @@ class Restarts:
         if found is not None:
             raise Fenced(f"agent {name!r} is about to restart: {found[1]}")
 
-    def waits(self, name: str) -> bool:
-        """Return whether the agent waits for a restart."""
-        return name in self._waiting
-
     def repair_of(self, activation: Activation) -> Work | None:
         """Return the state repair that must run before any other turn, if there is one."""
         return self._repairs.get((activation.name, activation.life))
