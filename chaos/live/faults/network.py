@@ -23,7 +23,6 @@ SETTLE_S = 0.1
 SHARE_SILENT = 0.5
 RTT_GREW_MS = 3.0
 HOLE = Condition("black_hole")
-DRAWN_WITH = 5
 NO_PACKETS = (
     "Toxiproxy forwards TCP streams, so it cannot drop, duplicate, corrupt or reorder single "
     "packets."
@@ -71,9 +70,8 @@ class LinkFault(Fault):
         self._changes: dict[Pair, Condition] = {}
         self._before: Counters = {}
 
-    @classmethod
     @abstractmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         """Choose the links and the condition of each, without side effects."""
 
     wants: ClassVar[str] = "any"
@@ -140,8 +138,7 @@ class Halves(LinkFault):
     name = "halves"
     does = "Partitions the hosts into two groups."
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         return dict.fromkeys(partitions.halves(hosts, rng), HOLE)
 
 
@@ -150,8 +147,7 @@ class Isolate(LinkFault):
     does = "Partitions one host from all others, in both directions."
     wants = "often"
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         return dict.fromkeys(partitions.around(leader, hosts), HOLE)
 
 
@@ -166,8 +162,7 @@ class MajorityRing(LinkFault):
     does = "Every host reaches a majority, but no two hosts reach the same one."
     hosts_min = 3
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         return dict.fromkeys(partitions.majority_ring(hosts, rng), HOLE)
 
 
@@ -176,8 +171,7 @@ class Bridge(LinkFault):
     does = "Partitions the hosts into two groups, with one host in both."
     hosts_min = 3
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         return dict.fromkeys(partitions.bridge(hosts, rng), HOLE)
 
 
@@ -187,8 +181,7 @@ class OneWay(LinkFault):
     cannot = NO_PACKETS + " Only the affected direction and its acknowledgements are dropped."
     wants = "often"
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         return dict.fromkeys(partitions.one_way(leader, hosts, rng), HOLE)
 
 
@@ -197,8 +190,7 @@ class NonTransitive(LinkFault):
     does = "Two hosts cannot reach each other, but reach all others."
     hosts_min = 3
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         return dict.fromkeys(partitions.non_transitive(hosts, rng), HOLE)
 
 
@@ -279,9 +271,8 @@ class AroundOne(LinkFault):
     wants = "often"
     condition: ClassVar[Condition]
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.around(leader, hosts), cls.condition)
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+        return dict.fromkeys(partitions.around(leader, hosts), self.condition)
 
 
 class BlackHole(LinkFault):
@@ -289,8 +280,7 @@ class BlackHole(LinkFault):
     does = "Drops all traffic between two hosts, but leaves their connections open."
     wants = "often"
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         other = rng.choice([host for host in hosts if host != leader])
         return dict.fromkeys(partitions.between([leader], [other]), HOLE)
 
@@ -330,14 +320,12 @@ class CutAfter(AroundOne):
 class Everywhere(LinkFault):
     """A condition on all links."""
 
-    @classmethod
-    def condition_of(cls, rng: Random) -> Condition:
+    def condition_of(self, rng: Random) -> Condition:
         raise NotImplementedError
 
-    @classmethod
-    def choose(cls, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
+    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
         pairs = [(a, b) for a in hosts for b in hosts if a != b]
-        return {pair: cls.condition_of(rng) for pair in pairs}
+        return {pair: self.condition_of(rng) for pair in pairs}
 
 
 class Slow(Everywhere):
@@ -345,8 +333,7 @@ class Slow(Everywhere):
     does = "Delays each link by a different 30 to 120 ms, with jitter of half that."
     cannot = NO_PACKETS + " A late chunk delays all that follow it."
 
-    @classmethod
-    def condition_of(cls, rng: Random) -> Condition:
+    def condition_of(self, rng: Random) -> Condition:
         latency_ms = rng.randint(30, 120)
         return Condition("slow", latency_ms=latency_ms, jitter_ms=latency_ms // 2)
 
@@ -356,6 +343,5 @@ class Sliced(Everywhere):
     does = "Splits all traffic into chunks of about 64 bytes, 0.2 ms apart."
     needs_all = False
 
-    @classmethod
-    def condition_of(cls, rng: Random) -> Condition:
+    def condition_of(self, rng: Random) -> Condition:
         return Condition("sliced", size_bytes=64, delay_us=200)
