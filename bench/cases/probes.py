@@ -5,7 +5,6 @@ Calls have the same names as in `levels`, so rows of different benchmarks can be
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -65,7 +64,4 @@ async def closed(
 
 async def at_all(group: ProbeGroup, do: str, *, window_s: float, **fields: Any) -> list[Any]:
     """Send a command that takes `window_s` to all hosts concurrently."""
-    timeout_s = window_s + LOAD_GRACE_S
-    return await asyncio.gather(
-        *(group.children[host].call(do, timeout_s=timeout_s, **fields) for host in group.hosts)
-    )
+    return await group.all(do, timeout_s=window_s + LOAD_GRACE_S, **fields)

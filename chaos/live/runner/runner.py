@@ -100,6 +100,12 @@ class Run:
         self._tasks: set[asyncio.Task[Any]] = set()
         self.failure: BaseException | None = None
 
+    @property
+    def lab(self) -> LabCluster:
+        """The running cluster."""
+        assert self.cluster is not None, "the cluster is not open"
+        return self.cluster
+
     def _label(self) -> tuple[str, str]:
         """Return the two words in the name of the run's folder."""
         return self.workload.name or "own", self.options.nemesis
@@ -174,9 +180,8 @@ class Run:
 
     async def load(self) -> None:
         """Start the clients on every host, including hosts that restart later."""
-        assert self.cluster is not None, "the cluster is not open"
         self._loading = True
-        await asyncio.gather(*(self._load(host) for host in self.cluster.hosts))
+        await asyncio.gather(*(self._load(host) for host in self.lab.hosts))
 
     async def rest(self, seconds: float) -> None:
         self.progress.enter("calm", seconds)
@@ -190,34 +195,30 @@ class Run:
 
     async def inject_fault(self, seconds: float) -> None:
         """Inject faults for `seconds`, and heal them."""
-        assert self.cluster is not None, "the cluster is not open"
         self.progress.enter("faults", seconds)
         self.nemesis = Nemesis(
-            self.cluster, self._plan, random.Random(self.options.seed), self._on_fault
+            self.lab, self._plan, random.Random(self.options.seed), self._on_fault
         )
         await self.nemesis.run(seconds)
 
     async def heal(self) -> None:
         """Heal the cluster and wait until every host serves."""
-        assert self.cluster is not None, "the cluster is not open"
         self.progress.enter("heal")
-        await self.cluster.heal()
-        await self.cluster.ready(READY_S)
+        await self.lab.heal()
+        await self.lab.ready(READY_S)
 
     async def unload(self) -> None:
         """Stop the clients and wait for their operations to finish."""
-        assert self.cluster is not None, "the cluster is not open"
         self.progress.enter("end")
         self._loading = False
-        hosts = self.cluster.hosts
-        orders = [self.cluster.order(host, "unload", UNLOAD_S) for host in hosts]
+        hosts = self.lab.hosts
+        orders = [self.lab.order(host, "unload", UNLOAD_S) for host in hosts]
         await asyncio.gather(*(self._must(order, "unload") for order in orders))
         await asyncio.sleep(SETTLE_S)
 
     async def read_finally(self) -> None:
         """Do the final reads on every host."""
-        assert self.cluster is not None, "the cluster is not open"
-        orders = [self.cluster.order(host, "final", self.final_s) for host in self.cluster.hosts]
+        orders = [self.lab.order(host, "final", self.final_s) for host in self.lab.hosts]
         await asyncio.gather(*(self._must(order, "final reads") for order in orders))
 
     def _fail(self, error: BaseException) -> None:

@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from quorate.chaos.live.cluster.cluster import LabCluster, Network
+from quorate.chaos.live.cluster.cluster import Network
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.workloads.workload import Workload
@@ -56,12 +56,6 @@ class Scenario(Run):
 
     async def __aexit__(self, *error: object) -> None:
         await self._cleanup.aclose()
-
-    @property
-    def lab(self) -> LabCluster:
-        """The running cluster."""
-        assert self.cluster is not None, "the cluster is not open"
-        return self.cluster
 
     def raise_errors(self) -> None:
         """Raise `InvariantBroken` if a host, the workload or the harness has failed."""

@@ -51,8 +51,7 @@ class Storm(Run):
         self._ended |= event.get("value") == {"open": 0}
 
     async def inject_fault(self, seconds: float) -> None:
-        cluster, rng = self.cluster, Random(self.options.seed)
-        assert cluster is not None, "the cluster is not open"
+        cluster, rng = self.lab, Random(self.options.seed)
         self.progress.enter("faults", seconds)
         until = time.monotonic() + seconds
         down: dict[str, asyncio.Task[None]] = {}

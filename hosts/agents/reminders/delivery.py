@@ -125,6 +125,17 @@ class Deliveries:
         if len(page) == SCAN_PAGE_AGENTS:
             self._group.scheduler.call_soon(partial(self._scan, page[-1].name))
 
+    def _follow_bindings(self, changes: Iterable[Change], namespace: str) -> None:
+        """Drop the work of agents that left, and load what arrivals have in `namespace`."""
+        self._drop_strangers(changes)
+        came = [
+            name
+            for name, record, why in changes
+            if why != "updated" and record is not None and self._this_host.placed_here(record)
+        ]
+        if came and self._group.machine.kv_range(ns=namespace, limit=1):
+            self._load_again(came)
+
     def _drop_strangers(self, changes: Iterable[Change]) -> None:
         """Drop the work of agents that are no longer on this host."""
         schedule = self.schedule

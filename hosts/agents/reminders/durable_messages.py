@@ -80,14 +80,7 @@ class DurableMessages(Deliveries):
         """Handle the binding changes and the stored messages of an applied log entry."""
         placed_here = self._this_host.placed_here
         if changes:
-            self._drop_strangers(changes)
-            came = [
-                name
-                for name, record, why in changes
-                if why != "updated" and record is not None and placed_here(record)
-            ]
-            if came and self._group.machine.kv_range(ns=AGENT_MESSAGES, limit=1):
-                self._load_again(came)
+            self._follow_bindings(changes, AGENT_MESSAGES)
         for key in message_keys:
             name, line = target_of(key), line_of(key)
             if key <= self._over.get(line, ""):

@@ -186,14 +186,7 @@ class LocalRuns(Deliveries):
         """Handle the binding changes and the woken runs of an applied log entry."""
         placed_here = self._this_host.placed_here
         if changes:
-            self._drop_strangers(changes)
-            came = [
-                name
-                for name, record, why in changes
-                if why != "updated" and record is not None and placed_here(record)
-            ]
-            if came and self._group.machine.kv_range(ns=OPEN_RUNS, limit=1):
-                self._load_again(came)
+            self._follow_bindings(changes, OPEN_RUNS)
         messages: dict[str, list[str]] = {}
         if woken and self._live:  # the transaction that stores a message also wakes its run
             for key in changed_keys(self._group.machine.entry_events, MAIL):
