@@ -85,7 +85,6 @@ async def run_live(
     folder: str | Path = "runs",
     plant: str | None = None,
     echo: Echo = quiet,
-    command: str = "",
     report: bool = True,
 ) -> RunResult:
     """Run an experiment on real processes, and write its results to a new folder.
@@ -97,7 +96,6 @@ async def run_live(
         folder: The folder in which the run's own folder is created.
         plant: The name of a known bug to inject into the hosts.
         echo: Receives each progress line.
-        command: The command that repeats the run, for the report.
         report: Whether to write the HTML report.
 
     Returns:
@@ -110,7 +108,7 @@ async def run_live(
         from quorate.chaos.mutants.catalogue import live_mutant
 
         live_mutant(plant)
-    options = options_for(experiment, folder, plant, command, report=report)
+    options = options_for(experiment, folder, plant, report=report)
     run = _LiveRun(experiment, options, echo)
     run.worker |= worker.settings_for(experiment)
     return await run.go()

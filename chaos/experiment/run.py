@@ -45,7 +45,6 @@ def options_for(
     experiment: Experiment,
     folder: str | Path,
     plant: str | None,
-    command: str,
     *,
     report: bool,
     virtual: bool = False,
@@ -63,7 +62,7 @@ def options_for(
         calm_s=0.0,
         report=report,
         names=tuple(experiment.hosts),
-        repeated_by=command or shlex.join(words),
+        repeated_by=shlex.join(words),
     )
 
 

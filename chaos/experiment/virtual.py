@@ -285,7 +285,6 @@ def run_virtual(
     folder: str | Path = "runs",
     plant: str | None = None,
     echo: Echo = quiet,
-    command: str = "",
     report: bool = True,
 ) -> RunResult:
     """Run an experiment in virtual time, and write its results to a new folder.
@@ -297,7 +296,6 @@ def run_virtual(
         folder: The folder in which the run's own folder is created.
         plant: The name of a known bug to inject into the hosts.
         echo: Receives each progress line.
-        command: The command that repeats the run, for the report.
         report: Whether to write the HTML report.
 
     Returns:
@@ -306,6 +304,6 @@ def run_virtual(
     Raises:
         UsageError: There is no such bug, or an agent class cannot be loaded.
     """
-    options = options_for(experiment, folder, plant, command, report=report, virtual=True)
+    options = options_for(experiment, folder, plant, report=report, virtual=True)
     with _injected(plant):
         return _VirtualRun(experiment, options, echo).simulate()

@@ -92,8 +92,8 @@ class StoreContext(ReplicaHooks):
         self.hidden = HiddenValues(self)
         self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
-        self.durable = DurableQueue(context.make_future, group.clock, group.deadlines)
-        self.held = HeldQueue(loop.create_future, group.clock, group.deadlines)
+        self.durable = DurableQueue(context.make_future, group.deadlines)
+        self.held = HeldQueue(loop.create_future, group.deadlines)
         self.notification = Notifier(loop.create_future, group.clock, group.deadlines)
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.

@@ -24,8 +24,6 @@ TOKEN_BYTES_MAX: Final = 32 * 1024
 _HEAD_BYTES: Final = 1 + TAG_BYTES
 _ACTOR_BITS_MAX: Final = 63
 
-Vector = dict[int, int]
-
 
 class Past(NamedTuple):
     """The causal history of a session: the updates that it has written or read."""

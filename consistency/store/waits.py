@@ -26,9 +26,8 @@ _Waiting = tuple[int, "asyncio.Future[None]", float]
 class DurableQueue:
     """Calls that wait for this host's updates to reach its disk, in sequence order."""
 
-    def __init__(self, make_future: MakeFuture, clock: Clock, deadlines: Deadlines) -> None:
+    def __init__(self, make_future: MakeFuture, deadlines: Deadlines) -> None:
         self._make_future = make_future
-        self._clock = clock
         self._deadlines = deadlines
         self._queue: deque[_Waiting] = deque()
         self._earliest = NEVER
@@ -104,9 +103,8 @@ class _Holding(NamedTuple):
 class HeldQueue:
     """Calls that wait for this host's updates to reach other hosts' disks."""
 
-    def __init__(self, make_future: MakeFuture, clock: Clock, deadlines: Deadlines) -> None:
+    def __init__(self, make_future: MakeFuture, deadlines: Deadlines) -> None:
         self._make_future = make_future
-        self._clock = clock
         self._deadlines = deadlines
         self._queue: deque[_Holding] = deque()
         deadlines.watch(self)

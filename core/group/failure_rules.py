@@ -125,12 +125,10 @@ def row_of(refusal: Enum | str) -> Row:
     return row
 
 
-def refusal_error(
-    refusal: Enum | str, *, leader: str | None = None, what: str = ""
-) -> QuorateError:
+def refusal_error(refusal: Enum | str, *, leader: str | None = None) -> QuorateError:
     """Return the error for a refused command that has no other copy in flight."""
     row = row_of(refusal)
-    return _make(row.error, _join(what, row.text), leader)
+    return _make(row.error, row.text, leader)
 
 
 def ending_error(

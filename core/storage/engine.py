@@ -144,8 +144,6 @@ class Engine(LogEngine, Protocol):
         """Like `LogEngine.scan`, but stop after the record that reaches `bytes_max`."""
         ...
 
-    def first(self, table: str) -> Record | None: ...
-
     @property
     def is_copying(self) -> bool:
         """Whether a copy or a rewrite is running, for which `close` would block."""

@@ -341,9 +341,6 @@ class LmdbEngine:
     def size_bytes(self, table: str) -> int:
         return self._open_reader().size_bytes(table)
 
-    def first(self, table: str) -> Record | None:
-        return next(iter(self.scan(table, limit=1)), None)
-
     def last(self, table: str) -> Record | None:
         return next(iter(self.scan(table, reverse=True, limit=1)), None)
 

@@ -54,7 +54,7 @@ class Nemesis:
     rng: Random
     on_fault: OnFault
     _: KW_ONLY
-    pace: Pace | None = None
+    pace: Pace = field(default_factory=Pace)
     sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep
     now: Callable[[], float] = time.monotonic
 
@@ -62,7 +62,6 @@ class Nemesis:
         check_plan(self.plan, self.cluster.hosts)
         self.current: tuple[str, ...] = ()
         """The names of the active faults."""
-        self._pace = self.pace or Pace()
         self._scene = Scene(self.cluster, self.rng, self.sleep)
 
     async def run(self, seconds: float) -> None:
@@ -80,10 +79,10 @@ class Nemesis:
         while (left_s := until - self.now()) >= min(LEAST_HOLD_S, seconds):
             names = self.plan.drawn(number, self.rng)
             number += 1
-            await self._turn(names, self._pace.hold(self.rng, left_s))
+            await self._turn(names, self.pace.hold(self.rng, left_s))
             left_s = until - self.now()
             if left_s > 0:
-                await self.sleep(self._pace.calm(self.rng, left_s))
+                await self.sleep(self.pace.calm(self.rng, left_s))
         return None
 
     async def _turn(self, names: tuple[str, ...], hold_s: float) -> None:

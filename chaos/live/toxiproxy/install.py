@@ -37,18 +37,16 @@ GO_PLACES = ("go", "/usr/local/go/bin/go", "/usr/lib/go/bin/go")
 REASON_CHARACTERS_MAX = 300
 
 
-async def install_server(
-    *, folder: Path | None = None, echo: Echo = quiet, timeout_s: float = BUILD_S
-) -> Path:
-    """Build the server into `folder` (the cache by default), and return its path.
+async def install_server(*, echo: Echo = quiet) -> Path:
+    """Build the server into the cache, and return its path.
 
     `echo` receives progress lines. Raises `ToxiproxyMissing` on any failure.
     """
-    folder = folder or cache_folder()
+    folder = cache_folder()
     target = folder / BINARY
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(BUILD_S):
             go = await find_go(folder, echo)
             with tempfile.TemporaryDirectory(prefix=".build-", dir=folder) as temporary:
                 echo(f"building {BINARY} {VERSION} with {go}")
@@ -56,16 +54,16 @@ async def install_server(
                 await _run(go_install(go), environment, "build it")
                 os.replace(Path(temporary) / "server", target)
     except TimeoutError:
-        raise ToxiproxyMissing(instructions(f"not done within {timeout_s:g} s")) from None
+        raise ToxiproxyMissing(instructions(f"not done within {BUILD_S:g} s")) from None
     except OSError as error:
         raise ToxiproxyMissing(instructions(str(error))) from error
     echo(f"installed {target}")
     return target
 
 
-async def require_server(echo: Echo = quiet) -> Path:
+async def require_server() -> Path:
     """Return the installed server, building it if necessary. Raises `ToxiproxyMissing`."""
-    return find_server() or await install_server(echo=echo)
+    return find_server() or await install_server()
 
 
 def go_install(go: str) -> list[str]:

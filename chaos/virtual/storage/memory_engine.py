@@ -215,10 +215,6 @@ class MemoryEngine:
     def size_bytes(self, table: str) -> int:
         return sum(map(len, self._table(table).records.values()))
 
-    def first(self, table: str) -> Record | None:
-        found = self.scan(table, limit=1)
-        return found[0] if found else None
-
     def last(self, table: str) -> Record | None:
         found = self.scan(table, reverse=True, limit=1)
         return found[0] if found else None

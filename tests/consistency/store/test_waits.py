@@ -66,7 +66,7 @@ pytestmark = pytest.mark.runner(run=scenario)
 async def test_updates_are_acknowledged_in_their_order(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
-    queue = DurableQueue(future, time, deadlines)
+    queue = DurableQueue(future, deadlines)
     waiting = [queue.wait(seq, time.now + 5) for seq in (3, 4, 9)]
     queue.on_durable(2)
     assert [one.done() for one in waiting] == [False, False, False]
@@ -82,7 +82,7 @@ async def test_updates_are_acknowledged_in_their_order(
 async def test_a_wait_past_its_deadline_has_an_unknown_outcome(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
-    queue = DurableQueue(future, time, deadlines)
+    queue = DurableQueue(future, deadlines)
     late, patient = queue.wait(1, time.now + 1), queue.wait(2, time.now + 5)
     time.pass_(0.9)
     assert not late.done()
@@ -105,7 +105,7 @@ async def test_a_wait_past_its_deadline_has_an_unknown_outcome(
 async def test_other_hosts_disks_are_counted(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
-    queue = HeldQueue(future, time, deadlines)
+    queue = HeldQueue(future, deadlines)
     holders = {1: 1, 2: 1, 3: 1}
 
     def waits(seq: int, hosts: int, seconds: float = 5) -> asyncio.Future[bool]:

@@ -116,8 +116,8 @@ def test_scans_go_both_ways_within_their_bounds(bench: Bench) -> None:
         return  # the rest is for states
     assert found(bytes_max=1) == [10], "the record that reaches the bound is there"
     assert found(bytes_max=9) == [10, 11, 12]
-    assert bench.engine.first("log") == (b"\x0a", b"\x0a" * 3)
-    assert bench.engine.first("meta") is None
+    assert bench.engine.scan("log", limit=1) == [(b"\x0a", b"\x0a" * 3)]
+    assert bench.engine.scan("meta", limit=1) == []
 
 
 def test_limits_and_names_are_checked_and_leave_the_transaction_as_it_was(bench: Bench) -> None:
