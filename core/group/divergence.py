@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Literal
 
 from quorate.core.clock import Timer
@@ -151,6 +151,7 @@ DIGEST = "digest"
 NEVER = 1 << 63
 
 
+@dataclass(eq=False, repr=False)
 class DigestExchange:
     """Sends and receives digest reports.
 
@@ -158,38 +159,32 @@ class DigestExchange:
     must stop serving.
     """
 
-    def __init__(
-        self,
-        group: Group,
-        *,
-        send: Send,
-        members: Callable[[], tuple[Iterable[str], tuple[str, ...]]],
-        on_out: Callable[[InvariantBroken], None],
-        interval_s: float = 1.0,
-        grace_s: float = 5.0,
-    ) -> None:
-        self._group = group
-        self._send = send
-        self._members = members
-        self._on_out = on_out
-        self._interval_s = interval_s
-        self.watch = DigestWatch(group.host_id, grace_s)
+    group: Group
+    _: KW_ONLY
+    send: Send
+    members: Callable[[], tuple[Iterable[str], tuple[str, ...]]]
+    on_out: Callable[[InvariantBroken], None]
+    interval_s: float = 1.0
+    grace_s: float = 5.0
+
+    def __post_init__(self) -> None:
+        self.watch = DigestWatch(self.group.host_id, self.grace_s)
         self.verdict: Verdict = "in_service"
         self._wanted_at = NEVER
         self._timer: Timer | None = None
         self._stopped = False
 
     def start(self) -> None:
-        self._timer = self._group.scheduler.call_later(self._interval_s, self._tick)
+        self._timer = self.group.scheduler.call_later(self.interval_s, self._tick)
 
     def _tick(self) -> None:
         if self._stopped:
             return
-        machine = self._group.machine
+        machine = self.group.machine
         if machine.applied_index:
             message = {"type": DIGEST, "index": machine.applied_index, "digest": machine.digest}
-            for peer in self._members()[0]:
-                self._send(peer, message)
+            for peer in self.members()[0]:
+                self.send(peer, message)
         self._evaluate()
         if not self._stopped:
             self.start()
@@ -204,7 +199,7 @@ class DigestExchange:
             or len(digest) != DIGEST_BYTES
         ):
             return False
-        machine = self._group.machine
+        machine = self.group.machine
         report = Report(index, digest)
         self.watch.on_report(peer, report, machine.applied_index, machine.digest_at(index))
         if index > machine.applied_index:
@@ -218,7 +213,7 @@ class DigestExchange:
         if index < self._wanted_at:
             return
         self._wanted_at = NEVER
-        machine = self._group.machine
+        machine = self.group.machine
         for peer, report in self.watch.wanted(index):
             own = machine.digest_at(report.index)
             self.watch.on_report(peer, report, index, own)
@@ -233,11 +228,11 @@ class DigestExchange:
     def _evaluate(self) -> None:
         if self._stopped or self.verdict == "out_of_service":
             return
-        self.verdict = self.watch.verdict(self._members()[1], self._group.clock.monotonic())
+        self.verdict = self.watch.verdict(self.members()[1], self.group.clock.monotonic())
         if self.verdict == "out_of_service":
-            self._on_out(
+            self.on_out(
                 InvariantBroken(
-                    f"the state of host {self._group.host_id!r} differs from that of the other "
+                    f"the state of host {self.group.host_id!r} differs from that of the other "
                     f"hosts ({self.watch.describe()}); it has stopped serving and keeps its files"
                 )
             )

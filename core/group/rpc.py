@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Protocol, cast
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
@@ -149,36 +150,29 @@ class _Unsent:
         self._requests.answer_again(self._peer, self._message, self._until)
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Requests:
     """The request layer of one host."""
 
-    def __init__(
-        self,
-        *,
-        host_id: str,
-        send: Send,
-        clock: Clock,
-        deadlines: Deadlines,
-        make_future: Callable[[], asyncio.Future[Any]],
-        run_id: int = 0,
-    ) -> None:
-        """`run_id` must be different for each incarnation of this host's process."""
-        self._host_id = host_id
-        self._send = send
-        self._clock = clock
-        self._deadlines = deadlines
-        self._make_future = make_future
+    host_id: str
+    send: Send
+    clock: Clock
+    deadlines: Deadlines
+    make_future: Callable[[], asyncio.Future[Any]]
+    run_id: int = 0
+    """Must be different for each incarnation of this host's process."""
+
+    def __post_init__(self) -> None:
         self.is_old: Callable[[str], bool] = lambda peer: False
         """Returns whether a peer announces no release."""
         self._handlers: dict[str, Handler] = {}
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
-        self.run_id = run_id
         self._heard: dict[tuple[str, Lane], dict[int, int]] = {}
         """The highest request ID received, by (peer, lane) and incarnation. The current
         incarnation is last.
         """
-        self._next_id = 1 + run_id
+        self._next_id = 1 + self.run_id
         """Differs between incarnations, because a response to the previous one may still arrive."""
         self._stopped = False
         self._unsent = 0
@@ -230,10 +224,10 @@ class Requests:
                 f"{PENDING_REQUESTS_MAX} requests to other hosts are already pending",
                 retry_after=FULL_RETRY_AFTER_S,
             )
-        asked = _PendingRequest(self, self._next_id, peer, method, self._make_future())
+        asked = _PendingRequest(self, self._next_id, peer, method, self.make_future())
         self._next_id += 1
         self._asked[asked.id] = asked
-        asked.bucket = self._deadlines.add(self._clock.monotonic() + timeout_s, asked)
+        asked.bucket = self.deadlines.add(self.clock.monotonic() + timeout_s, asked)
         self._counts["asked"] += 1
         deadline_ms = min(DEADLINE_MS_MAX, max(1, int(timeout_s * 1000)))
         message: dict[str, Any] = {
@@ -247,9 +241,9 @@ class Requests:
         if method in URGENT_METHODS:
             message[URGENT] = True
         try:
-            if peer == self._host_id:
+            if peer == self.host_id:
                 self._on_request(peer, message)
-            elif not self._send(peer, message):
+            elif not self.send(peer, message):
                 raise Unavailable(f"{method}: host {peer!r} cannot be reached")
         except QuorateError:  # including a request that is too large for a message
             self._drop(asked)
@@ -286,15 +280,15 @@ class Requests:
         waiting = self._answering.get(peer, 0)
         self._answering[peer] = waiting + 1
         reply = _Answer(self, peer, id_, urgent=method in URGENT_METHODS)
-        reply.bucket = self._deadlines.add(self._clock.monotonic() + seconds, reply)
+        reply.bucket = self.deadlines.add(self.clock.monotonic() + seconds, reply)
         handler = self._handlers.get(method)
         if handler is None:
-            reply(Unsupported(f"host {self._host_id!r} {NO_METHOD} {method!r}"))
+            reply(Unsupported(f"host {self.host_id!r} {NO_METHOD} {method!r}"))
         elif waiting >= ANSWERING_REQUESTS_MAX:
             self._counts["refused"] += 1
             reply(
                 Overloaded(
-                    f"host {self._host_id!r} is already handling {waiting} requests from this host",
+                    f"host {self.host_id!r} is already handling {waiting} requests from this host",
                     retry_after=FULL_RETRY_AFTER_S,
                 )
             )
@@ -314,7 +308,7 @@ class Requests:
         The requests of one incarnation and one lane arrive in order, so any that is out of order
         is one of those.
         """
-        if peer == self._host_id:
+        if peer == self.host_id:
             return True
         runs = self._heard.setdefault((peer, lane), {})
         if type(run) is not int:
@@ -347,29 +341,29 @@ class Requests:
                 message[RETRY_AFTER] = float(answer.retry_after)
         else:
             message["ok"] = answer
-        if peer == self._host_id:
+        if peer == self.host_id:
             self._on_response(peer, message)
             return
         try:
-            left = self._send(peer, message)
+            left = self.send(peer, message)
         except LimitExceeded as error:
-            text = f"the answer of host {self._host_id!r} is too long: {error}"
+            text = f"the answer of host {self.host_id!r} is too long: {error}"
             message = {"type": "res", "id": id_, "error": ["unknown", text]}
-            left = self._send(peer, message)
+            left = self.send(peer, message)
         if not left:
-            self._send_later(peer, message, self._clock.monotonic() + UNSENT_KEPT_S)
+            self._send_later(peer, message, self.clock.monotonic() + UNSENT_KEPT_S)
 
     def _send_later(self, peer: str, message: dict[str, Any], until: float) -> None:
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         if self._stopped or now >= until or self._unsent >= UNSENT_ANSWERS_MAX:
             return
         self._unsent += 1
-        self._deadlines.add(now + AGAIN_S, _Unsent(self, peer, message, until))
+        self.deadlines.add(now + AGAIN_S, _Unsent(self, peer, message, until))
 
     def answer_again(self, peer: str, message: dict[str, Any], until: float) -> None:
         """Retry a response that could not be sent."""
         self._unsent -= 1
-        if not self._send(peer, message):
+        if not self.send(peer, message):
             self._send_later(peer, message, until)
 
     def _on_response(self, peer: str, message: dict[str, Any]) -> None:

@@ -19,7 +19,7 @@ import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, cast
 
 from quorate.core import codec
@@ -92,6 +92,7 @@ class _Backlog:
     size_bytes: int = 0
 
 
+@dataclass(eq=False, repr=False)
 class Relay:
     """Chooses the route to each peer, and forwards messages between other hosts.
 
@@ -104,22 +105,15 @@ class Relay:
         on_route: Called with (peer, up) when a route to the peer appears or may have lost messages.
     """
 
-    def __init__(
-        self,
-        host_id: str,
-        links: Links,
-        clock: Clock,
-        scheduler: Scheduler,
-        *,
-        deliver: Callable[[str, Message], object],
-        on_route: Callable[[str, bool], object],
-    ) -> None:
-        self._host_id = host_id
-        self._links = links
-        self._clock = clock
-        self._scheduler = scheduler
-        self._deliver = deliver
-        self._on_route = on_route
+    host_id: str
+    links: Links
+    clock: Clock
+    scheduler: Scheduler
+    _: KW_ONLY
+    deliver: Callable[[str, Message], object]
+    on_route: Callable[[str, bool], object]
+
+    def __post_init__(self) -> None:
         self._incarnation = 0
         self._routes: dict[str, _RelayedRoute] = {}
         """By target. A target without a relayed route is reached by its direct link."""
@@ -135,13 +129,13 @@ class Relay:
         self._losses: dict[str, dict[str, None]] = {}
         """By sender, the targets of reported losses. A reconnect may have lost the report too."""
         self._checks = 0
-        self._checked_at = clock.monotonic()
+        self._checked_at = self.clock.monotonic()
         self._timer: Timer | None = None
 
     def start(self, incarnation: int) -> None:
         """Begin to check the routes. `incarnation` must differ for each start of this host."""
         self._incarnation = incarnation
-        self._timer = self._scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
+        self._timer = self.scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
 
     def stop(self) -> None:
         """Stop checking the routes. Safe to call twice."""
@@ -156,17 +150,17 @@ class Relay:
 
     def is_up(self, peer: str) -> bool:
         """Return whether this host can send to `peer`, directly or through another host."""
-        return peer in self._routes or self._links.is_up(peer)
+        return peer in self._routes or self.links.is_up(peer)
 
     def send(self, peer: str, message: Message, lane: Lane = Lane.NORMAL) -> bool:
         """Queue a message on the current route. The result and errors are those of `Mesh.send`."""
         number = self._route_numbers.get(peer)
         if number is None:
-            return self._links.send(peer, message, lane)
+            return self.links.send(peer, message, lane)
         message = {**message, "route": [self._incarnation, number]}
         route = self._routes.get(peer)
         if route is None:
-            return self._links.send(peer, message, lane)
+            return self.links.send(peer, message, lane)
         if route.sent_bytes[lane] - route.arrived_bytes[lane] >= WINDOW_BYTES:
             return False
         body = codec.dumps(message)
@@ -184,25 +178,25 @@ class Relay:
         return True
 
     def _post(self, via: str, target: str, fields: Message, lane: Lane = Lane.URGENT) -> bool:
-        envelope = {"type": RELAY, "from": self._host_id, "to": target, "lane": int(lane)}
-        return self._links.send(via, {**envelope, **fields}, lane)
+        envelope = {"type": RELAY, "from": self.host_id, "to": target, "lane": int(lane)}
+        return self.links.send(via, {**envelope, **fields}, lane)
 
     # --- choosing routes --------------------------------------------------------------------------
 
     def _works(self, peer: str) -> bool:
-        return self._links.is_up(peer) and self._links.silent_s(peer) <= SILENCE_MAX_S
+        return self.links.is_up(peer) and self.links.silent_s(peer) <= SILENCE_MAX_S
 
     def _is_fast(self, peer: str) -> bool:
-        return self._works(peer) and self._links.delay_s(peer) <= SILENCE_MAX_S
+        return self._works(peer) and self.links.delay_s(peer) <= SILENCE_MAX_S
 
     def _relays(self, is_usable: Callable[[str], bool]) -> list[str]:
-        links = self._links
+        links = self.links
         return [via for via in links.peers if RELAY in links.about(via) and is_usable(via)]
 
     def _check_routes(self) -> None:
-        self._timer = self._scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
+        self._timer = self.scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
         self._checks += 1
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         # Offers wait for this check, by which time a peer that was only stalled has acknowledged.
         offers, self._offers = self._offers, {}
         late_s = max(0.0, now - self._checked_at - CHECK_INTERVAL_S)
@@ -220,7 +214,7 @@ class Relay:
                 self._post(route.via, peer, {"probe": probe}, Lane.NORMAL)
         for target in list(self._backlogs):
             self._send_backlog(target)
-        for peer in self._links.peers:
+        for peer in self.links.peers:
             if peer in self._routes:
                 continue
             if self._works(peer):
@@ -242,7 +236,7 @@ class Relay:
                 trials.relayed_s = math.inf
                 if now >= trials.due_at:
                     del self._trials[peer]
-        elif trials is not None and self._links.delay_s(peer) > SLOWER_RATIO * trials.relayed_s:
+        elif trials is not None and self.links.delay_s(peer) > SLOWER_RATIO * trials.relayed_s:
             self._reset_route(peer, _RelayedRoute(trials.via, now, now))
         elif relays := self._relays(self._is_fast):
             self._send_trial(peer, [relays[(trials.count if trials else 0) % len(relays)]], now)
@@ -277,12 +271,12 @@ class Relay:
         else:
             self._routes[peer] = route
         if was_up:
-            self._on_route(peer, False)
+            self.on_route(peer, False)
         if self.is_up(peer):
-            self._on_route(peer, True)
+            self.on_route(peer, True)
 
     def _on_echo(self, via: str, peer: str, probe: object) -> None:
-        route, now = self._routes.get(peer), self._clock.monotonic()
+        route, now = self._routes.get(peer), self.clock.monotonic()
         if route is not None and route.via == via:
             route.confirmed_at = now
         match probe:
@@ -306,8 +300,8 @@ class Relay:
 
     def _return_to_link(self, peer: str, route: _RelayedRoute) -> None:
         """Leave a route whose messages have all arrived, without failing the calls under way."""
-        sent = all(self._links.send(peer, codec.loads(body), lane) for body, lane in route.held)
-        if sent and self._links.is_up(peer):
+        sent = all(self.links.send(peer, codec.loads(body), lane) for body, lane in route.held)
+        if sent and self.links.is_up(peer):
             del self._routes[peer], self._trials[peer]
         else:
             self._reset_route(peer, None)
@@ -315,7 +309,7 @@ class Relay:
     def on_link(self, peer: str, *, up: bool) -> None:
         """Handle the direct link to `peer` going up or down."""
         if peer not in self._routes:
-            self._on_route(peer, up)
+            self.on_route(peer, up)
         if up:
             for target in self._losses.pop(peer, ()):
                 self._post(peer, peer, {"from": target, "lost": True})
@@ -337,10 +331,10 @@ class Relay:
         sender, target, lane = message.get("from"), message.get("to"), message.get("lane")
         if type(sender) is not str or type(target) is not str or lane not in (0, 1):
             raise ProtocolError(f"host {peer!r} sent a malformed {RELAY!r} message")
-        if target != self._host_id:
+        if target != self.host_id:
             if sender == peer:
                 self._forward(sender, target, message, Lane(lane))
-        elif sender not in self._links.peers:
+        elif sender not in self.links.peers:
             return
         elif "body" in message:
             self._accept(sender, _decoded(peer, message["body"]))
@@ -354,9 +348,9 @@ class Relay:
     def _accept(self, sender: str, message: Message) -> None:
         """Deliver a message, unless one from a later route has overtaken it."""
         if "route" not in message and not self._newest_routes:
-            self._deliver(sender, message)
+            self.deliver(sender, message)
             return
-        connected = self._links.about(sender).get(RELAY, 0)
+        connected = self.links.about(sender).get(RELAY, 0)
         match message.pop("route", [connected, 0]):
             case [int(incarnation), int(number)]:
                 key = sender, incarnation
@@ -369,15 +363,15 @@ class Relay:
             self._newest_routes[key] = number
             if len(self._newest_routes) > SENDERS_REMEMBERED_MAX:
                 del self._newest_routes[next(iter(self._newest_routes))]
-        self._deliver(sender, message)
+        self.deliver(sender, message)
 
     def _forward(self, sender: str, target: str, message: Message, lane: Lane) -> None:
         sent = False
-        if RELAY in self._links.about(target):
+        if RELAY in self.links.about(target):
             with suppress(LimitExceeded):
                 if lane is Lane.URGENT or target not in self._backlogs:
-                    sent = self._links.send(target, message, lane)
-                if not sent and lane is Lane.NORMAL and self._links.is_up(target):
+                    sent = self.links.send(target, message, lane)
+                if not sent and lane is Lane.NORMAL and self.links.is_up(target):
                     sent = self._add_to_backlog(target, message)
         if "body" in message and sent:
             self._forwarded.setdefault(target, {})[sender] = None
@@ -398,17 +392,17 @@ class Relay:
         while backlog.messages:
             message, size_bytes = backlog.messages[0]
             try:
-                if not self._links.send(target, message):
+                if not self.links.send(target, message):
                     break
             except LimitExceeded:
                 self._report_loss(message["from"], target)
             backlog.messages.popleft()
             backlog.size_bytes -= size_bytes
-        if not backlog.messages or not self._links.is_up(target):
+        if not backlog.messages or not self.links.is_up(target):
             del self._backlogs[target]
 
     def _report_loss(self, sender: str, target: str) -> None:
-        if target in self._links.peers:
+        if target in self.links.peers:
             self._losses.setdefault(sender, {})[target] = None
         self._post(sender, sender, {"from": target, "lost": True})
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from time import monotonic
 from typing import cast
 
@@ -87,32 +88,27 @@ def application(
     return app
 
 
+@dataclass(eq=False, repr=False)
 class AdminServer:
     """A running admin API. `address` has the bound port, and starts with "https://" under TLS."""
 
-    def __init__(
-        self,
-        runner: web.AppRunner,
-        app: web.Application,
-        listener: Listener,
-        address: str,
-        certificates: Certificates | None,
-    ) -> None:
-        self._runner = runner
-        self._app = app
-        self._listener = listener
-        self.address = address
-        self._certificates = certificates
+    runner: web.AppRunner
+    app: web.Application
+    listener: Listener
+    address: str
+    certificates: Certificates | None
+
+    def __post_init__(self) -> None:
         self._ticking = asyncio.get_running_loop().call_soon(self._tick)
 
     def _tick(self) -> None:
-        if self._certificates is not None:
-            self._certificates.on_tick()
+        if self.certificates is not None:
+            self.certificates.on_tick()
             self._ticking = asyncio.get_running_loop().call_later(TICK_S, self._tick)
 
     async def redirect_clients(self, grace_s: float) -> None:
         """Redirect each client of `quorate.connect` to another host, waiting up to `grace_s`."""
-        clients = self._app[endpoint.CLIENTS]
+        clients = self.app[endpoint.CLIENTS]
         for redirect in clients.values():
             redirect(grace_s)
         if clients:
@@ -120,10 +116,10 @@ class AdminServer:
 
     async def drain(self, grace_s: float) -> None:
         """Stop listening, redirect clients, and give accepted requests `grace_s` to finish."""
-        client_connections, began = self._app[CLIENT_CONNECTIONS], monotonic()
+        client_connections, began = self.app[CLIENT_CONNECTIONS], monotonic()
         client_connections.is_closing = True
-        self._listener.stop_listening(accept_waiting=True)
-        for redirect in self._app[endpoint.CLIENTS].values():
+        self.listener.stop_listening(accept_waiting=True)
+        for redirect in self.app[endpoint.CLIENTS].values():
             redirect(grace_s)
         while len(client_connections) and not (
             client_connections.is_idle and monotonic() - began >= LINGER_S
@@ -133,7 +129,7 @@ class AdminServer:
                     "client calls are still open after %g s, and are being aborted", grace_s
                 )
                 return
-            for gone in self._app[streams.WATCHES]:
+            for gone in self.app[streams.WATCHES]:
                 if not gone.done():
                     gone.set_result(None)
             await asyncio.sleep(DRAIN_POLL_S)
@@ -141,14 +137,14 @@ class AdminServer:
     async def close(self) -> None:
         """Stop listening, end the open watches, and shut down the server."""
         self._ticking.cancel()
-        await self._listener.close()
-        for task in list(self._app[streams.OPEN]):
+        await self.listener.close()
+        for task in list(self.app[streams.OPEN]):
             task.cancel()
-        await self._runner.cleanup()
-        self._app[TRACE].close()
+        await self.runner.cleanup()
+        self.app[TRACE].close()
 
     def statistics(self) -> dict[str, object]:
-        return {"watches": len(self._app[streams.OPEN]), **self._app[metrics.COUNTS]()}
+        return {"watches": len(self.app[streams.OPEN]), **self.app[metrics.COUNTS]()}
 
 
 def split_address(address: str) -> tuple[str, int]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from quorate.core.clock import Timer
@@ -50,27 +51,20 @@ NO_CAPACITY: Final = "no capacity"
 REASON_CHARS_MAX: Final = 300
 
 
+@dataclass(eq=False, repr=False)
 class FailoverPlacer:
     """The leader's placer. `members()` lists all members, and `rows()` those that run agents."""
 
-    def __init__(
-        self,
-        group: Group,
-        bindings: Bindings,
-        candidates: Candidates,
-        loop: asyncio.AbstractEventLoop,
-        *,
-        members: Callable[[], tuple[str, ...]],
-        rows: Callable[[], Collection[str]],
-        is_up: Callable[[str], bool],
-    ) -> None:
-        self._group = group
-        self._bindings = bindings
-        self._candidates = candidates
-        self._loop = loop
-        self._members = members
-        self._rows = rows
-        self._is_up = is_up
+    group: Group
+    bindings: Bindings
+    candidates: Candidates
+    loop: asyncio.AbstractEventLoop
+    _: KW_ONLY
+    members: Callable[[], tuple[str, ...]]
+    rows: Callable[[], Collection[str]]
+    is_up: Callable[[str], bool]
+
+    def __post_init__(self) -> None:
         self._up_at: dict[str, float] = {}
         self._leads_since: float | None = None
         self._task: asyncio.Task[None] | None = None
@@ -104,16 +98,16 @@ class FailoverPlacer:
 
     def on_leader(self) -> None:
         """Start or stop placing when the leader changes."""
-        if not self._group.leads:
+        if not self.group.leads:
             self._leads_since = None
-            self._group.error_log.succeeded(PLACEMENT)
+            self.group.error_log.succeeded(PLACEMENT)
         elif self._leads_since is None:
-            self._leads_since = self._group.clock.monotonic()
+            self._leads_since = self.group.clock.monotonic()
             self.check()
 
     def on_peer(self, peer: str, *, up: bool) -> None:
         if up:
-            self._up_at[peer] = self._group.clock.monotonic()
+            self._up_at[peer] = self.group.clock.monotonic()
         else:
             self._up_at.pop(peer, None)
 
@@ -140,30 +134,30 @@ class FailoverPlacer:
         """Check periodically for unplaced agents, in case an event was missed."""
         if self._leads_since is None or self._again is not None or not self._goes_on():
             return
-        if self._ended_leases() or self._group.machine.agents_on_count(0):
+        if self._ended_leases() or self.group.machine.agents_on_count(0):
             self._check_within(0.0, everything=True)
 
     # --- scheduling -------------------------------------------------------------------------------
 
     def _check_within(self, delay_s: float, *, everything: bool = False) -> None:
-        if self._stopped or not self._group.leads:
+        if self._stopped or not self.group.leads:
             return
         self._all = self._all or everything
-        at = self._group.clock.monotonic() + delay_s
+        at = self.group.clock.monotonic() + delay_s
         if at >= self._again_at:
             return
         if self._again is not None:
             self._again.cancel()
         self._again_at = at
-        self._again = self._group.scheduler.call_later(delay_s, self._begin)
+        self._again = self.group.scheduler.call_later(delay_s, self._begin)
 
     def _begin(self) -> None:
         if self._task is not None and not self._task.done():
-            self._again = self._group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
+            self._again = self.group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
             return
         self._again, self._again_at = None, float("inf")
-        if not self._stopped and self._group.leads:
-            self._task = self._loop.create_task(self._pass(), name="placer")
+        if not self._stopped and self.group.leads:
+            self._task = self.loop.create_task(self._pass(), name="placer")
 
     def _plan_next(self, took_s: float, *, everything: bool) -> None:
         """Schedule the next pass if agents remain, backing off while passes make no progress."""
@@ -173,9 +167,9 @@ class FailoverPlacer:
             self._rest_s = 0.0 if self._progress else RESTS * took_s
         if not self._left:
             return
-        delay_s = max(self._rest_s, self._backoff_s * (0.75 + 0.5 * self._group.rng.random()))
+        delay_s = max(self._rest_s, self._backoff_s * (0.75 + 0.5 * self.group.rng.random()))
         self._futile_passes += 1
-        due_s = max(BACKOFF_MIN_S, self._deadline - self._group.time.now_ms() / 1000)
+        due_s = max(BACKOFF_MIN_S, self._deadline - self.group.time.now_ms() / 1000)
         self._check_within(min(delay_s, due_s), everything=True)
 
     @property
@@ -184,12 +178,12 @@ class FailoverPlacer:
 
     def _joining(self) -> float:
         """Return the seconds to wait for newly connected hosts to join, or 0."""
-        now = self._group.clock.monotonic()
+        now = self.group.clock.monotonic()
         since = self._leads_since if self._leads_since is not None else now
-        rows = self._rows()
+        rows = self.rows()
         left_s = 0.0
-        for peer in self._members():
-            if peer not in rows and (peer == self._group.host_id or self._is_up(peer)):
+        for peer in self.members():
+            if peer not in rows and (peer == self.group.host_id or self.is_up(peer)):
                 came_at = max(since, self._up_at.get(peer, since))
                 left_s = max(left_s, came_at + JOIN_GRACE_S - now)
         return left_s
@@ -198,7 +192,7 @@ class FailoverPlacer:
 
     async def _pass(self) -> None:
         """Try to place all unplaced agents, or only those in `_fresh`."""
-        began = self._group.clock.monotonic()
+        began = self.group.clock.monotonic()
         everything, self._all = self._all, False
         fresh, self._fresh = list(self._fresh), {}
         self._counts["passes"] += 1
@@ -212,32 +206,32 @@ class FailoverPlacer:
                     await self._through(lease, only_count=grace_s > 0)
                 await self._through_queue(only_count=grace_s > 0)
             else:
-                records = map(self._group.machine.agent, fresh)
+                records = map(self.group.machine.agent, fresh)
                 await self._place([one for one in records if one is not None and not one.lease])
         finally:
             self.waiting = self._left if everything else self.waiting + self._left
             while self._failed_over:
                 self.on_failed_over(*self._failed_over.popitem())
         if not self._cut_off:
-            self._group.error_log.succeeded(PLACEMENT)
+            self.group.error_log.succeeded(PLACEMENT)
         if grace_s > 0 and self._left:
             self._check_within(grace_s, everything=True)
         else:
-            took_s = self._group.clock.monotonic() - began
+            took_s = self.group.clock.monotonic() - began
             self._plan_next(took_s, everything=everything)
 
     def _ended_leases(self) -> list[int]:
-        machine = self._group.machine
+        machine = self.group.machine
         return [lease for lease, _ in machine.agent_leases() if machine.lease(lease) is None]
 
     def _goes_on(self) -> bool:
-        return not self._stopped and self._group.leads and not self._cut_off
+        return not self._stopped and self.group.leads and not self._cut_off
 
     async def _through(self, lease: int, *, only_count: bool) -> None:
         """Place all agents of an ended lease."""
         after = ""
         while self._goes_on():
-            page = self._group.machine.agents_on(lease, after=after, limit=BATCH_AGENTS)
+            page = self.group.machine.agents_on(lease, after=after, limit=BATCH_AGENTS)
             if only_count:
                 self._left += len(page)
             else:
@@ -249,7 +243,7 @@ class FailoverPlacer:
 
     async def _through_queue(self, *, only_count: bool) -> None:
         """Place the agents that have no host, oldest first."""
-        machine = self._group.machine
+        machine = self.group.machine
         if only_count:
             self._left += machine.agents_on_count(0)
             return
@@ -281,11 +275,11 @@ class FailoverPlacer:
 
     def _commands(self, page: list[AgentRecord]) -> Iterator[Coroutine[Any, Any, None]]:
         for record in page:
-            if record.status == "failed" or is_lost_start(self._group.machine, record):
+            if record.status == "failed" or is_lost_start(self.group.machine, record):
                 continue
             demand = demand_of(record)
             needed = (demand.shape, demand.resources)
-            view = None if needed in self._hopeless else self._candidates.find(record.name, demand)
+            view = None if needed in self._hopeless else self.candidates.find(record.name, demand)
             if view is not None:
                 yield self._bind(record, view.id, view.lease)
                 continue
@@ -294,7 +288,7 @@ class FailoverPlacer:
                 self.on_unplaced(record)
             self._hopeless.add(needed)
             until = _deadline_of(record)
-            if until and until <= self._group.time.now_ms() / 1000:
+            if until and until <= self.group.time.now_ms() / 1000:
                 yield self._expire(record, demand)
             else:
                 self._left += 1
@@ -305,14 +299,14 @@ class FailoverPlacer:
 
     async def _bind(self, record: AgentRecord, host: str, lease: int) -> None:
         try:
-            await self._bindings.bind(
+            await self.bindings.bind(
                 record.name, record.epoch, host, lease, "take", timeout=BIND_TIMEOUT_S
             )
         except Refused:  # the agent moved or died, or the host left: check in the next pass
-            self._candidates.occupancy.forget(record.name)
+            self.candidates.occupancy.forget(record.name)
             self._on_failed("refused")
         except QuorateError as error:
-            self._group.error_log.ended(PLACEMENT, error)
+            self.group.error_log.ended(PLACEMENT, error)
             self._on_failed("unavailable")
         else:
             self._counts["placed"] += 1
@@ -321,16 +315,16 @@ class FailoverPlacer:
             self._progress += 1
 
     async def _expire(self, record: AgentRecord, demand: Requirements) -> None:
-        pool, counts = self._candidates.pool(), self._candidates.occupancy.counts
+        pool, counts = self.candidates.pool(), self.candidates.occupancy.counts
         reason = f"{NO_CAPACITY}: {explain(pool, demand, counts)}"[:REASON_CHARS_MAX]
         try:
-            await self._bindings.stop(
+            await self.bindings.stop(
                 record.name, life=record.life, reason=reason, timeout=BIND_TIMEOUT_S
             )
         except Refused:
             self._counts["refused"] += 1
         except QuorateError as error:
-            self._group.error_log.ended(PLACEMENT, error)
+            self.group.error_log.ended(PLACEMENT, error)
             self._on_failed("unavailable")
         else:
             self._counts["expired"] += 1

@@ -184,7 +184,6 @@ class LocalRuns(Deliveries):
 
     def on_applied(self, changes: Iterable[Change], woken: Sequence[str]) -> None:
         """Handle the binding changes and the woken runs of an applied log entry."""
-        placed_here = self._this_host.placed_here
         if changes:
             self._follow_bindings(changes, OPEN_RUNS)
         messages: dict[str, list[str]] = {}

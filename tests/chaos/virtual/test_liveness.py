@@ -142,7 +142,7 @@ def test_only_hedging_keeps_agents_in_place_while_renewals_are_stuck(
     ask, asked_at = Requests.ask, []
 
     async def ask_late(self, peer, method, args, timeout_s):
-        if method == KEEPALIVE and peer != self._host_id:
+        if method == KEEPALIVE and peer != self.host_id:
             now = asyncio.get_running_loop().time()
             asked_at.append(now)
             if 3 < now - asked_at[0] < 5.2:

@@ -73,7 +73,7 @@ async def test_a_mutant_that_waits_only_for_the_log_is_detected() -> None:
     """Injected bug: the results are never requested."""
 
     def send(self: Any, leader: str, batch: bytes, on_refused: Any) -> None:
-        self._submit(batch, on_refused)
+        self.submit(batch, on_refused)
 
     with pytest.MonkeyPatch.context() as injected:
         injected.setattr(RemoteResults, "send", send)

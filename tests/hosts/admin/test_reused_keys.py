@@ -74,7 +74,7 @@ def test_every_route_with_contents_compares_them():
     """Two requests that nothing but the check looks at: the handler never decides."""
 
     async def scenario(cluster, ask):
-        fingerprints = cluster.hosts["a"]._admin._server._app[idempotency.FINGERPRINTS]
+        fingerprints = cluster.hosts["a"]._admin._server.app[idempotency.FINGERPRINTS]
         claim = fingerprints.claim
 
         async def used_before(scope, key, digest, timeout_s, **how):

@@ -84,7 +84,7 @@ async def numbers_after_a_silent_cut() -> list[int]:
     """Send numbers while a link holds its bytes for 3 s and then delivers them late."""
     async with followers() as (network, caller, owner, _):
         received: list[int] = []
-        owner.runtime.relay._deliver = lambda peer, message: received.extend(message.get("n", ()))
+        owner.runtime.relay.deliver = lambda peer, message: received.extend(message.get("n", ()))
         link = network.links[caller.id, owner.id]
         network.block(link, SILENT_S)
         for number in range(500):
@@ -220,7 +220,7 @@ def test_a_full_route_refuses_one_lane_and_loses_nothing(monkeypatch: pytest.Mon
         async with followers() as (network, caller, owner, _):
             await narrow_relayed_route(network, caller, owner)
             received: list[int] = []
-            owner.runtime.relay._deliver = lambda _, message: received.extend(message.get("n", ()))
+            owner.runtime.relay.deliver = lambda _, message: received.extend(message.get("n", ()))
             send, sent, refused = caller.runtime.relay.send, 0, 0
             while sent < 60:
                 message = {"type": "res", "n": [sent], "data": bytes(100_000)}
@@ -269,7 +269,7 @@ async def test_a_slow_link_is_avoided_until_it_recovers(
 async def test_messages_keep_their_order_when_a_slow_link_is_left_and_used_again() -> None:
     async with followers() as (network, caller, owner, _):
         received: list[int] = []
-        owner.runtime.relay._deliver = lambda _, message: received.extend(message.get("n", ()))
+        owner.runtime.relay.deliver = lambda _, message: received.extend(message.get("n", ()))
         slow_down(network, [(caller.id, owner.id)], 3.0, None)
         for number in range(300):
             if number == 100:
