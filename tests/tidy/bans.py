@@ -45,7 +45,7 @@ def bans(source: Source) -> list[Finding]:
                 findings += source.find(node.lineno, f"{name}() is banned: {BANNED_CALLS[name]}")
         is_shield = isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "shield"
         if is_shield and source.layer in LAYERS:
-            text = "asyncio.shield logs handled errors on Python 3.14: use core.shielding"
+            text = "asyncio.shield logs handled errors on Python 3.14: use core.tasks"
             findings += source.find(node.lineno, text)
     return findings
 
