@@ -38,7 +38,7 @@ LEVELS: tuple[Level, ...] = (
         (
             "consistency/store/test_api.py::test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
-            "consistency/store/test_table.py::test_the_page_says_what_each_level_does",
+            "consistency/store/test_table.py::test_the_manual_describes_each_level",
             "chaos/demo/test_level_record.py::test_each_broken_promise_is_found",
         ),
     ),
@@ -52,9 +52,9 @@ LEVELS: tuple[Level, ...] = (
             "consistency/store/test_sessions.py::test_a_session_reads_its_writes_on_every_host",
             "consistency/store/test_sessions.py::test_a_lagging_host_waits_forwards_or_refuses_and_never_goes_back",
             "consistency/store/test_sessions.py::test_a_session_outlives_its_host",
-            "consistency/store/test_sessions.py::test_what_a_writer_had_seen_is_seen_by_its_readers",
+            "consistency/store/test_sessions.py::test_readers_see_the_causal_dependencies_of_a_write",
             "consistency/store/test_sessions.py::test_a_session_without_its_past_would_be_found",
-            "consistency/store/test_table.py::test_the_page_says_what_each_level_does",
+            "consistency/store/test_table.py::test_the_manual_describes_each_level",
         ),
     ),
     Level(
@@ -65,13 +65,13 @@ LEVELS: tuple[Level, ...] = (
         "[among the reachable hosts](#bounded-reads)",
         (
             "consistency/store/test_api.py::test_an_eventual_update_is_durable_here_and_comes_everywhere",
-            "consistency/store/test_life.py::test_a_killed_host_keeps_what_it_acknowledged",
+            "consistency/store/test_lifecycle.py::test_a_killed_host_keeps_what_it_acknowledged",
             "consistency/replica/test_power_loss.py::test_every_acknowledged_update_is_in_the_log",
             "consistency/replica/test_power_loss.py::test_an_acknowledgement_before_the_sync_is_caught",
             "consistency/store/test_api.py::test_bounded_reads_hold_what_was_acknowledged_before",
             "consistency/store/test_cut_off.py::test_a_severed_bound_is_refused_though_links_are_up",
             "hosts/partition/test_reports.py::test_the_report_names_what_was_changed_on_both_sides",
-            "consistency/store/test_table.py::test_the_page_says_what_each_level_does",
+            "consistency/store/test_table.py::test_the_manual_describes_each_level",
         ),
     ),
     Level(
@@ -81,9 +81,9 @@ LEVELS: tuple[Level, ...] = (
         "`local`, `session` or `bounded`: the merged value; the same updates give the same bytes",
         (
             "consistency/store/test_handles.py::test_counters_and_flags",
-            "consistency/crdt/test_laws.py::test_every_kind_keeps_every_law",
+            "consistency/crdt/test_laws.py::test_every_crdt_type_satisfies_the_merge_laws",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
-            "consistency/store/test_table.py::test_the_page_says_what_each_level_does",
+            "consistency/store/test_table.py::test_the_manual_describes_each_level",
         ),
     ),
 )
