@@ -48,7 +48,7 @@ def align(engine: RaftNode, state: ReplicatedState) -> None:
 
 @dataclass(eq=False, repr=False)
 class Maintenance:
-    """Flushes and compacts for one member. `held_index()` is the oldest snapshot being sent."""
+    """Flushes and compacts for one member. Entries after `held_index()` are still needed."""
 
     engine: RaftNode
     state: ReplicatedState

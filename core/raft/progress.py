@@ -73,6 +73,8 @@ class Progress:
     """(last index, bytes) of each append message that was not answered."""
     in_flight_bytes: int = 0
     transfer: Transfer | None = None
+    installed: Transfer | None = None
+    """The finished transfer, until the follower has caught up from its snapshot."""
 
     # --- quorum -----------------------------------------------------------------------------------
 
@@ -138,7 +140,7 @@ class Progress:
 
     def on_lost(self, hint: int) -> None:
         """Probe again from `hint`, because the follower's folder has lost acknowledged entries."""
-        self.transfer = None
+        self.transfer = self.installed = None
         self.match, self.next = 0, max(1, hint) + 1
         self.become_probe()
 
@@ -156,11 +158,11 @@ class Progress:
 
     def become_snapshot(self, transfer: Transfer) -> None:
         self.mode = Mode.SNAPSHOT
-        self.transfer = transfer
+        self.transfer, self.installed = transfer, None
         self._land()
 
     def snapshot_installed(self, index: int) -> None:
-        self.transfer = None
+        self.transfer, self.installed = None, self.transfer
         self.on_match(index)
         self.next = self.match + 1
         self.become_replicate()

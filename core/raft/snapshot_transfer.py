@@ -54,11 +54,14 @@ class SnapshotSender:
                 self._pump_to(peer, progress, now)
 
     def held_index(self) -> int | None:
-        """Return the index of the oldest snapshot being sent. Later entries must be kept for it."""
+        """Return the index after which the receivers of snapshots need every entry.
+
+        A follower needs them until it has caught up, or it would only get another snapshot.
+        """
         indices = [
-            p.transfer.index
+            p.transfer.index if p.transfer else p.match
             for p in self._engine.leadership.progress.values()
-            if p.transfer is not None
+            if p.transfer or p.installed
         ]
         return min(indices, default=None)
 
@@ -71,10 +74,15 @@ class SnapshotSender:
         engine = self._engine
         excess_bytes = engine.journal.bytes_since_base - engine.settings.trailing_bytes_max
         for progress in engine.leadership.progress.values():
-            if (transfer := progress.transfer) is None:
+            if (transfer := progress.transfer or progress.installed) is None:
                 continue
             is_absent = not progress.connected and now - progress.heard_at >= ABSENCE_MAX_S
-            if transfer.index <= engine.journal.base_index and excess_bytes > 2 * transfer.size:
+            is_too_slow = excess_bytes > 2 * transfer.size
+            if transfer is progress.installed:
+                if is_absent or is_too_slow or progress.next > engine.commit_index:
+                    progress.installed = None
+                continue
+            if transfer.index <= engine.journal.base_index and is_too_slow:
                 self._outdated_id = transfer.id
             if is_absent or transfer.id == self._outdated_id:
                 progress.snapshot_failed()

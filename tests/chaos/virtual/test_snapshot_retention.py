@@ -2,8 +2,11 @@
 
 import asyncio
 
+import pytest
+
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.raft import snapshot_transfer
+from quorate.core.raft.progress import Progress
 from quorate.core.raft.snapshot_transfer import SnapshotSender
 from tests.scenarios import run_scenario
 
@@ -76,4 +79,51 @@ async def test_a_connected_receiver_that_makes_no_progress_does_not_stop_log_com
             await leader.kv.put("document", bytes(200_000), timeout=30)
             await asyncio.sleep(0.1)
         assert leader.driver.sender.held_index() > base + 50
+        assert leader.driver.journal.bytes_since_base >> 20 <= 24
+
+
+async def install_and_withhold_entries(cluster, monkeypatch):
+    """Return the leader, and a follower that has installed a snapshot but gets no later entry."""
+    leader = await cluster.leader()
+    slow = next(name for name in cluster.hosts if name != leader.id)
+    await cluster.kill(slow)
+    for number in range(10):
+        await leader.kv.put(f"data/{number}", number)
+    leader.driver.compact()
+    await asyncio.sleep(2)
+    await leader.snapshot()
+    await leader.kv.put("later", 1)
+    progress, may_send = leader.driver.engine.leadership.progress[slow], Progress.may_send
+
+    def may_send_to_others(self, *args):
+        return not (self is progress and leader.driver.sender.sent_count) and may_send(self, *args)
+
+    monkeypatch.setattr(Progress, "may_send", may_send_to_others)
+    await cluster.restart(slow)
+    await asyncio.sleep(3)
+    assert progress.installed is not None
+    return leader, progress
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+async def test_a_receiver_catches_up_from_the_log_after_its_snapshot(monkeypatch, has_bug):
+    async with VirtualCluster.local(3) as cluster:
+        leader, progress = await install_and_withhold_entries(cluster, monkeypatch)
+        if has_bug:
+            progress.installed = None
+        leader.driver.compact()
+        await asyncio.sleep(2)
+        monkeypatch.undo()
+        await asyncio.sleep(5)
+        assert [await host.kv.get("later") for host in cluster.hosts.values()] == [1, 1, 1]
+        assert leader.driver.sender.sent_count == 1 + has_bug
+        assert leader.driver.sender.held_index() is None
+
+
+async def test_a_receiver_that_never_catches_up_does_not_stop_log_compaction(monkeypatch):
+    async with VirtualCluster.local(3, log_map_bytes_max=256 << 20) as cluster:
+        leader, _ = await install_and_withhold_entries(cluster, monkeypatch)
+        for _ in range(180):
+            await leader.kv.put("document", bytes(200_000), timeout=30)
+            await asyncio.sleep(0.1)
         assert leader.driver.journal.bytes_since_base >> 20 <= 24
