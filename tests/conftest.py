@@ -14,6 +14,7 @@ makes them ignore it.
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 
@@ -50,3 +51,9 @@ def pytest_itemcollected(item):
     part = slow_tests.part_of(item.nodeid)
     if part is not None and part not in slow_tests.selected_parts(os.environ):
         item.add_marker(pytest.mark.skip(reason=f"slow: set QUORATE_SLOW_PART={part}"))
+
+
+def pytest_collection_finish():
+    # Tests that collect garbage or count objects would scan every test module each time.
+    gc.collect()
+    gc.freeze()
