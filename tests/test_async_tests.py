@@ -7,6 +7,7 @@ from pathlib import Path
 FAILING_TESTS = """
 import asyncio
 import pytest
+from tests.async_tests import run_test
 
 @pytest.fixture
 def module():
@@ -25,6 +26,17 @@ async def test_fixture(module):
 @pytest.mark.runner(1, run=supply, second=2)
 async def test_supplied(total, /, module):
     raise KeyError(f"{total} and {module.__name__}")
+
+@pytest.mark.parametrize("first", [10])
+@pytest.mark.runner(2, run=supply, forward=["first"])
+async def test_forwarded(total, /, first):
+    raise KeyError(f"{total} in all")
+
+def test_calling_another():
+    run_test(test_forwarded, first=20)
+
+def test_calling_another_without_running_it():
+    test_default()
 """
 
 
@@ -33,6 +45,6 @@ def test_each_runner_reports_the_failure_of_its_test(tmp_path):
     file.write_text(FAILING_TESTS)
     command = [sys.executable, "-m", "pytest", "-p", "tests.async_tests", str(file)]
     result = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True, text=True)
-    assert "3 failed" in result.stdout
-    for text in ("SharedLoop", "by a fixture", "3 and asyncio"):
+    assert "6 failed" in result.stdout
+    for text in ("SharedLoop", "by a fixture", "3 and asyncio", "12 in all", "22 in all"):
         assert f"KeyError: '{text}'" in result.stdout

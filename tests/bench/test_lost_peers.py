@@ -58,14 +58,11 @@ def test_a_peer_that_does_not_start_is_reported_with_its_output(tmp_path: Path) 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_peer_that_fails_later_is_named_and_asked_the_next_question(tmp_path: Path) -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_peer_that_fails_later_is_named_and_asked_the_next_question(tmp_path: Path) -> None:
     run = context(tmp_path, RaftGroup, NoSuch)
-
-    async def scenario() -> None:
-        async with run.unless_lost(NoSuch):
-            raise ChildFailed("too slow")
-
-    asyncio.run(scenario())
+    async with run.unless_lost(NoSuch):
+        raise ChildFailed("too slow")
     assert run.lost == {"no-such": "too slow"}
     assert run.systems == [RaftGroup, NoSuch]
 

@@ -50,20 +50,16 @@ async def test_calls_that_never_wait_do_not_starve_the_loop() -> None:
     assert turns >= load.ops // BURST_CALLS
 
 
-def test_calls_in_the_warm_up_are_not_counted() -> None:
-    async def scenario() -> tuple[int, float]:
-        async def call(_: int) -> None:
-            return None
+async def test_calls_in_the_warm_up_are_not_counted() -> None:
+    async def call(_: int) -> None:
+        return None
 
-        clock = ticking(10 * MS)  # two readings for each burst
-        load = await bursts(
-            call, range(BURST_CALLS), warmup_s=1.0, seconds=1.0, clock_ns=lambda: next(clock)
-        )
-        return load.ops, load.window_s
-
-    ops, window_s = asyncio.run(scenario())
-    assert 48 * BURST_CALLS <= ops <= 52 * BURST_CALLS
-    assert 0.95 <= window_s <= 1.05
+    clock = ticking(10 * MS)  # two readings for each burst
+    load = await bursts(
+        call, range(BURST_CALLS), warmup_s=1.0, seconds=1.0, clock_ns=lambda: next(clock)
+    )
+    assert 48 * BURST_CALLS <= load.ops <= 52 * BURST_CALLS
+    assert 0.95 <= load.window_s <= 1.05
 
 
 async def test_a_failing_call_is_an_error_and_no_operation() -> None:
@@ -127,31 +123,28 @@ class Time:
             self.now_ns += 500 * MS
 
 
-def test_calls_that_cannot_begin_count_as_missed(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        begun = 0
-
-        async def operation(n: int) -> None:
-            nonlocal begun
-            begun += 1
-            await asyncio.get_running_loop().create_future()
-
-        per_s, time = IN_FLIGHT_MAX_OPS * 4, Time()
-        done = await paced(
-            operation,
-            per_s=per_s,
-            warmup_s=0.0,
-            seconds=2.0,
-            clock_ns=time.clock_ns,
-            sleep=time.sleep,
-        )
-        assert begun == IN_FLIGHT_MAX_OPS
-        assert done.missed == per_s * 2 - begun
-        assert done.load.errors == begun
-        assert done.load.error.startswith("TimeoutError: not answered")
-
+async def test_calls_that_cannot_begin_count_as_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paced_module, "UNANSWERED_AFTER_S", 0.01)
-    asyncio.run(scenario())
+    begun = 0
+
+    async def operation(n: int) -> None:
+        nonlocal begun
+        begun += 1
+        await asyncio.get_running_loop().create_future()
+
+    per_s, time = IN_FLIGHT_MAX_OPS * 4, Time()
+    done = await paced(
+        operation,
+        per_s=per_s,
+        warmup_s=0.0,
+        seconds=2.0,
+        clock_ns=time.clock_ns,
+        sleep=time.sleep,
+    )
+    assert begun == IN_FLIGHT_MAX_OPS
+    assert done.missed == per_s * 2 - begun
+    assert done.load.errors == begun
+    assert done.load.error.startswith("TimeoutError: not answered")
 
 
 @pytest.mark.parametrize("generate", [paced, paced_in_a_row])

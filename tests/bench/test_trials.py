@@ -25,20 +25,18 @@ def test_an_error_is_no_fast_success() -> None:
     assert {kind: one.count for kind, one in found.errors.items()} == {"ValueError": 5}
 
 
-def test_a_call_that_hangs_holds_up_no_other_and_is_waited_for() -> None:
-    async def scenario() -> Trial:
-        released = asyncio.Event()
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_call_that_hangs_holds_up_no_other_and_is_waited_for() -> None:
+    released = asyncio.Event()
 
-        async def call(n: int) -> None:
-            if n == 0:
-                await released.wait()
-                raise TimeoutError
-            if n == 19:
-                released.set()
+    async def call(n: int) -> None:
+        if n == 0:
+            await released.wait()
+            raise TimeoutError
+        if n == 19:
+            released.set()
 
-        return await trial(call, per_s=1000, seconds=0.02)
-
-    found = asyncio.run(scenario())
+    found = await trial(call, per_s=1000, seconds=0.02)
     assert found.answered.count == 19
     assert found.errors["TimeoutError"].max_ns >= 19 * MS
 

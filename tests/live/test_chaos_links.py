@@ -32,7 +32,7 @@ PING_S = 1.3
 
 
 def run_with_cluster(
-    folder: Path, scenario: Callable[[LabCluster], Awaitable[None]], **more: Any
+    scenario: Callable[[LabCluster], Awaitable[None]], folder: Path, **more: Any
 ) -> None:
     async def run() -> None:
         cluster = LabCluster(
@@ -72,72 +72,67 @@ async def another_leads(cluster: LabCluster, than: str) -> str:
         await asyncio.sleep(0.05)
 
 
-def test_cut_links_are_cut_and_no_others(tmp_path: Path, toxiproxy_binary: Path) -> None:
-    async def scenario(cluster: LabCluster) -> None:
-        assert all((await carried_while(cluster, PING_S)).values())
-        old = await cluster.leader()
-        around = [pair for pair in cluster.links.pairs if old in pair]
-        await cluster.links.apply(dict.fromkeys(around, HOLE))
-        await another_leads(cluster, old)
-        arrived = await carried_while(cluster, PING_S)
-        assert {pair for pair, count in arrived.items() if count == 0} == set(around)
-        await cluster.heal()
-        await cluster.ready(300)
-        assert all((await carried_while(cluster, PING_S)).values())
-
-        [silent, deaf] = [host for host in cluster.hosts if host != await cluster.leader()]
-        await cluster.links.apply({(silent, deaf): HOLE})
-        await asyncio.sleep(0.2)
-        arrived = await carried_while(cluster, PING_S)
-        assert [pair for pair, count in arrived.items() if count == 0] == [(silent, deaf)]
-        await cluster.heal()
-        await cluster.ready(300)
-
-    run_with_cluster(tmp_path, scenario)
-
-
-def test_a_learner_a_new_life_and_a_link_of_one_that_stands_still(
-    tmp_path: Path, toxiproxy_binary: Path
+@pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"])
+async def test_cut_links_are_cut_and_no_others(
+    cluster: LabCluster, /, tmp_path: Path, toxiproxy_binary: Path
 ) -> None:
-    async def scenario(cluster: LabCluster) -> None:
-        leader = await cluster.leader()
-        members = (await cluster.counters())[leader]["members"]
-        assert members == [["a", "voter"], ["b", "voter"], ["c", "voter"], ["d", "learner"]]
-        cluster.pause("d")
-        pairs = [pair for pair in cluster.links.pairs if "d" in pair]
-        for kind in ("slow", "black_hole", "stalled", "refused"):
-            await cluster.links.apply({pair: Condition(kind) for pair in pairs})
-        await cluster.heal()
-        await cluster.kill(leader)
-        await another_leads(cluster, leader)
-        await cluster.start_host(leader)
-        await cluster.ready(300)
-        assert cluster.lives(leader) == 2
+    assert all((await carried_while(cluster, PING_S)).values())
+    old = await cluster.leader()
+    around = [pair for pair in cluster.links.pairs if old in pair]
+    await cluster.links.apply(dict.fromkeys(around, HOLE))
+    await another_leads(cluster, old)
+    arrived = await carried_while(cluster, PING_S)
+    assert {pair for pair, count in arrived.items() if count == 0} == set(around)
+    await cluster.heal()
+    await cluster.ready(300)
+    assert all((await carried_while(cluster, PING_S)).values())
 
-    run_with_cluster(tmp_path, scenario, learners="d")
+    [silent, deaf] = [host for host in cluster.hosts if host != await cluster.leader()]
+    await cluster.links.apply({(silent, deaf): HOLE})
+    await asyncio.sleep(0.2)
+    arrived = await carried_while(cluster, PING_S)
+    assert [pair for pair, count in arrived.items() if count == 0] == [(silent, deaf)]
+    await cluster.heal()
+    await cluster.ready(300)
+
+
+@pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"], learners="d")
+async def test_a_learner_a_new_life_and_a_link_of_one_that_stands_still(
+    cluster: LabCluster, /, tmp_path: Path, toxiproxy_binary: Path
+) -> None:
+    leader = await cluster.leader()
+    members = (await cluster.counters())[leader]["members"]
+    assert members == [["a", "voter"], ["b", "voter"], ["c", "voter"], ["d", "learner"]]
+    cluster.pause("d")
+    pairs = [pair for pair in cluster.links.pairs if "d" in pair]
+    for kind in ("slow", "black_hole", "stalled", "refused"):
+        await cluster.links.apply({pair: Condition(kind) for pair in pairs})
+    await cluster.heal()
+    await cluster.kill(leader)
+    await another_leads(cluster, leader)
+    await cluster.start_host(leader)
+    await cluster.ready(300)
+    assert cluster.lives(leader) == 2
 
 
 @pytest.mark.parametrize("name", ["membership", "fsync-fails+slow", "clock-jump,disk-full"])
-def test_faults_from_inside_show_and_heal(
-    name: str, tmp_path: Path, toxiproxy_binary: Path
+@pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"])
+async def test_faults_from_inside_show_and_heal(
+    cluster: LabCluster, /, name: str, tmp_path: Path, toxiproxy_binary: Path
 ) -> None:
     events: list[dict[str, Any]] = []
-
-    async def scenario(cluster: LabCluster) -> None:
-        for host in cluster.hosts:
-            await cluster.order(host, "load", rate=20, clients=2)
-        await asyncio.sleep(0.5)
-        plan = plan_of(name)
-        await Nemesis(cluster, plan, Random(2), events.append, pace=SHORT).run(6.0)
-        assert reasons_against(plan, events) == []
-        await cluster.ready(300)
-        counters = await cluster.counters()
-        assert set(counters) == set(cluster.hosts)
-        assert all(seen["ahead_s"] == 0.0 for seen in counters.values())
-        leader = await cluster.leader()
-        assert counters[leader]["members"] == [[host, "voter"] for host in cluster.hosts]
-
-    run_with_cluster(tmp_path, scenario)
+    for host in cluster.hosts:
+        await cluster.order(host, "load", rate=20, clients=2)
+    await asyncio.sleep(0.5)
+    plan = plan_of(name)
+    await Nemesis(cluster, plan, Random(2), events.append, pace=SHORT).run(6.0)
+    assert reasons_against(plan, events) == []
+    await cluster.ready(300)
+    counters = await cluster.counters()
+    assert set(counters) == set(cluster.hosts)
+    assert all(seen["ahead_s"] == 0.0 for seen in counters.values())
+    leader = await cluster.leader()
+    assert counters[leader]["members"] == [[host, "voter"] for host in cluster.hosts]
 
 
 def test_the_control_runs_on_plain_pysyncobj(tmp_path: Path, toxiproxy_binary: Path) -> None:

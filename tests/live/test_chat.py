@@ -71,7 +71,8 @@ async def test_slow_broken_off_and_refused_answers(tmp_path, monkeypatch):
             await lost.say("x")
 
 
-def test_a_tool_of_an_mcp_server_is_approved_in_the_terminal(tmp_path, monkeypatch):
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_tool_of_an_mcp_server_is_approved_in_the_terminal(tmp_path, monkeypatch):
     from fastmcp.client.transports import StdioTransport
     from pydantic_ai.mcp import MCPToolset
 
@@ -84,21 +85,18 @@ def test_a_tool_of_an_mcp_server_is_approved_in_the_terminal(tmp_path, monkeypat
         tools = (MCPToolset(server, id="ledger", init_timeout=MAX_WAIT_S),)
         ask_first = ("book",)
 
-    async def scenario():
-        async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
-            await host.agents.start(Clerk, "clerk")
-            provider.then("Let me.", tool=("book", {"text": "gold"}))
-            provider.then(tool=("book", {"text": "tea"})).then("Done \x1b[2J")
-            code, out, errors = await in_terminal(
-                "go\nnot gold\ny\n", "clerk", "--admin", host.admin_address
-            )
-            assert (code, out) == (0, "Let me.\n\nDone \\u001b[2J\n"), errors
-            assert 'call book with {"text": "gold"}?' in errors
-            assert "Reason: not gold" in str(provider.requests[1].body)
-            (run,) = host.runs.list()
-            assert sum(["/book/" in one.step async for one in run.watch()]) == 1
-
-    asyncio.run(scenario())
+    async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
+        await host.agents.start(Clerk, "clerk")
+        provider.then("Let me.", tool=("book", {"text": "gold"}))
+        provider.then(tool=("book", {"text": "tea"})).then("Done \x1b[2J")
+        code, out, errors = await in_terminal(
+            "go\nnot gold\ny\n", "clerk", "--admin", host.admin_address
+        )
+        assert (code, out) == (0, "Let me.\n\nDone \\u001b[2J\n"), errors
+        assert 'call book with {"text": "gold"}?' in errors
+        assert "Reason: not gold" in str(provider.requests[1].body)
+        (run,) = host.runs.list()
+        assert sum(["/book/" in one.step async for one in run.watch()]) == 1
     assert ledger.read_text() == "tea\n"
 
 
@@ -131,7 +129,8 @@ class Cable:
             end.transport.abort()
 
 
-def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tmp_path):
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tmp_path):
     from playwright.async_api import expect
 
     program, addresses = chromium(), free_addresses(6)
@@ -195,11 +194,8 @@ def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tm
             assert await one.locator("main p").count() == 0
             cable.pull()
 
-    async def main():
-        with ExitStack() as stack:
-            await scenario(stack)
-
-    asyncio.run(main())
+    with ExitStack() as stack:
+        await scenario(stack)
 
 
 @pytest.mark.runner(run=asyncio.run)

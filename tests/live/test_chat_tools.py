@@ -10,7 +10,8 @@ pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chat")]
 
 
 @pytest.mark.parametrize("as_capability", [False, True])
-def test_a_tool_of_an_mcp_server_waits_for_approval(as_capability, tmp_path):
+@pytest.mark.runner(run=run_real)
+async def test_a_tool_of_an_mcp_server_waits_for_approval(as_capability, tmp_path):
     from mcp.server.mcpserver import MCPServer
     from pydantic_ai.capabilities import MCP
     from pydantic_ai.mcp import MCPToolset
@@ -32,17 +33,14 @@ def test_a_tool_of_an_mcp_server_waits_for_approval(as_capability, tmp_path):
         tools = (MCP(local=bank, id="mcp", tool_prefix="x") if as_capability else bank,)
         ask_first = ("pay",)
 
-    async def scenario():
-        async with quorate.Host.open(tmp_path / "a", timeout_s=60) as host:
-            chat = host.agents.get(Shop, "shop")
-            answer = chat.say("Pay, please.")
-            assert (await anext(answer), paid) == ("", [])
-            (call,) = await chat.approvals()
-            await chat.approve(call.call_id)
-            assert "receipt" in (await answer).output
-            assert paid == [0]
-
-    run_real(scenario())
+    async with quorate.Host.open(tmp_path / "a", timeout_s=60) as host:
+        chat = host.agents.get(Shop, "shop")
+        answer = chat.say("Pay, please.")
+        assert (await anext(answer), paid) == ("", [])
+        (call,) = await chat.approvals()
+        await chat.approve(call.call_id)
+        assert "receipt" in (await answer).output
+        assert paid == [0]
 
 
 @pytest.mark.runner(run=run_real)

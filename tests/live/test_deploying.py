@@ -172,7 +172,8 @@ def test_a_chat_that_waits_for_approval_is_checked(tmp_path, capsys):
     assert "1 can be replayed" in capsys.readouterr().out and not shop.effects
 
 
-def test_an_operator_checks_a_cluster_and_then_sees_the_suspended_run(tmp_path, capsys):
+@pytest.mark.runner(run=asyncio.run)
+async def test_an_operator_checks_a_cluster_and_then_sees_the_suspended_run(tmp_path, capsys):
     from playwright.async_api import expect
 
     program = chromium()
@@ -184,43 +185,40 @@ def test_an_operator_checks_a_cluster_and_then_sees_the_suspended_run(tmp_path, 
         assert ended == code, shown
         return shown
 
-    async def scenario():
-        async with host_with(tmp_path) as host:
-            await open_runs(host)
-            shown = await typed(host, f"run check --agents {SHOP}:NewField", 1)
-            assert shown.startswith("would be suspended: order-1 (order, place): ")
-            assert shown.endswith("0 can be replayed, 1 would be suspended, 1 not checked\n")
+    async with host_with(tmp_path) as host:
+        await open_runs(host)
+        shown = await typed(host, f"run check --agents {SHOP}:NewField", 1)
+        assert shown.startswith("would be suspended: order-1 (order, place): ")
+        assert shown.endswith("0 can be replayed, 1 would be suspended, 1 not checked\n")
 
-        async with host_with(tmp_path, shop.NewField, shop.Other) as host:
-            with pytest.raises(quorate.StepsChanged, match="colour"):
-                await host.runs.get("order-1")
-            for line, code in [("health", 1), ("run list --status suspended", 0)]:
-                shown = await typed(host, line, code)
-                assert "order-1" in shown and "colour" in shown and "other-1" not in shown
-            assert "colour" in await typed(host, "run get order-1", 0)
-            async with quorate.connect(host.admin_address, token=TOKEN) as client:
-                [run] = await client.runs.list(status="suspended")
-                assert run.status == "suspended" and "colour" in run.describe()["suspended"]
-            url, headers = f"http://{host.admin_address}", {"Authorization": f"Bearer {TOKEN}"}
-            async with aiohttp.request("GET", f"{url}/metrics", headers=headers) as answer:
-                assert 'quorate_runs_suspended{host="a"} 1.0' in await answer.text()
+    async with host_with(tmp_path, shop.NewField, shop.Other) as host:
+        with pytest.raises(quorate.StepsChanged, match="colour"):
+            await host.runs.get("order-1")
+        for line, code in [("health", 1), ("run list --status suspended", 0)]:
+            shown = await typed(host, line, code)
+            assert "order-1" in shown and "colour" in shown and "other-1" not in shown
+        assert "colour" in await typed(host, "run get order-1", 0)
+        async with quorate.connect(host.admin_address, token=TOKEN) as client:
+            [run] = await client.runs.list(status="suspended")
+            assert run.status == "suspended" and "colour" in run.describe()["suspended"]
+        url, headers = f"http://{host.admin_address}", {"Authorization": f"Bearer {TOKEN}"}
+        async with aiohttp.request("GET", f"{url}/metrics", headers=headers) as answer:
+            assert 'quorate_runs_suspended{host="a"} 1.0' in await answer.text()
 
-            async with window(program) as tabs:
-                page = await tabs.new_page()
-                page.on("dialog", lambda question: question.accept())
-                await page.goto(f"{url}/runs")
-                await page.fill("#token", TOKEN)
-                await page.press("#token", "Enter")
-                await page.select_option("#state", "suspended")
-                await expect(page.locator("#runs a")).to_have_text(["order-1"])
-                await expect(page.locator("#runs")).to_contain_text("colour")
-                await page.click("#runs a")
-                await expect(page.locator("#about")).to_contain_text("colour")
-                await page.screenshot(path=tmp_path / "suspended.png", full_page=True)
-                await page.click("#cancel")
-                await expect(page.locator("#about")).to_contain_text("cancelled")
-
-    asyncio.run(scenario())
+        async with window(program) as tabs:
+            page = await tabs.new_page()
+            page.on("dialog", lambda question: question.accept())
+            await page.goto(f"{url}/runs")
+            await page.fill("#token", TOKEN)
+            await page.press("#token", "Enter")
+            await page.select_option("#state", "suspended")
+            await expect(page.locator("#runs a")).to_have_text(["order-1"])
+            await expect(page.locator("#runs")).to_contain_text("colour")
+            await page.click("#runs a")
+            await expect(page.locator("#about")).to_contain_text("colour")
+            await page.screenshot(path=tmp_path / "suspended.png", full_page=True)
+            await page.click("#cancel")
+            await expect(page.locator("#about")).to_contain_text("cancelled")
 
 
 @pytest.mark.runner(run=asyncio.run)

@@ -31,7 +31,8 @@ async def waste(host):
 
 
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_hosts_compact_by_themselves_one_at_a_time(tmp_path, monkeypatch, count):
+@pytest.mark.runner(run=run_real)
+async def test_hosts_compact_by_themselves_one_at_a_time(tmp_path, monkeypatch, count):
     monkeypatch.setattr(compaction, "CHECK_EVERY_S", 0.02)
     monkeypatch.setattr(compaction, "RETRY_AFTER_S", 0.2)
     monkeypatch.setattr(free_pages, "FREE_BYTES_MIN", 3 * MIB)
@@ -47,22 +48,18 @@ def test_hosts_compact_by_themselves_one_at_a_time(tmp_path, monkeypatch, count)
             running.remove(self)
 
     monkeypatch.setattr(compaction.Compactor, "_rewrite_file", observed)
-
-    async def scenario():
-        async with Cluster.local(count, folder=tmp_path, timeout_s=60) as cluster:
-            hosts, written = list(cluster.hosts.values()), 0
-            await asyncio.gather(*map(waste, hosts))
-            while not all(host.statistics()["disk"]["compactions_total"] for host in hosts):
-                await hosts[written % count].kv.put(f"key/{written}", written)
-                written += 1
-            for host in hosts:
-                assert host.statistics()["disk"]["file_bytes"]["state"] < 3 * MIB
-            await cluster.kill("a")
-            host = await cluster.restart("a")
-            await cluster.ready(60)
-            assert [await host.kv.get(f"key/{n}") for n in range(written)] == list(range(written))
-
-    run_real(scenario())
+    async with Cluster.local(count, folder=tmp_path, timeout_s=60) as cluster:
+        hosts, written = list(cluster.hosts.values()), 0
+        await asyncio.gather(*map(waste, hosts))
+        while not all(host.statistics()["disk"]["compactions_total"] for host in hosts):
+            await hosts[written % count].kv.put(f"key/{written}", written)
+            written += 1
+        for host in hosts:
+            assert host.statistics()["disk"]["file_bytes"]["state"] < 3 * MIB
+        await cluster.kill("a")
+        host = await cluster.restart("a")
+        await cluster.ready(60)
+        assert [await host.kv.get(f"key/{n}") for n in range(written)] == list(range(written))
     assert set(overlaps) == {1}
 
 
@@ -101,49 +98,47 @@ def held_copy(monkeypatch):
     return held
 
 
-def test_stopping_during_a_rewrite_frees_the_lock_and_the_loop(tmp_path, held_copy):
-    async def scenario():
-        async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
-            host, other = cluster.hosts["c"], cluster.hosts["a"]
-            await waste(host)
-            compacting = asyncio.create_task(host.request("disk.compact"))
-            await until(lambda: held_copy.began)
-            stopping = asyncio.create_task(host.stop())
-            with pytest.raises(Stopped):
-                await compacting
-            async with other.lock(compaction.LOCK, timeout=20):
-                await asyncio.sleep(1)
-                assert not stopping.done()
-            held_copy.resume.set()
-            await stopping
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_stopping_during_a_rewrite_frees_the_lock_and_the_loop(tmp_path, held_copy):
+    async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
+        host, other = cluster.hosts["c"], cluster.hosts["a"]
+        await waste(host)
+        compacting = asyncio.create_task(host.request("disk.compact"))
+        await until(lambda: held_copy.began)
+        stopping = asyncio.create_task(host.stop())
+        with pytest.raises(Stopped):
+            await compacting
+        async with other.lock(compaction.LOCK, timeout=20):
+            await asyncio.sleep(1)
+            assert not stopping.done()
+        held_copy.resume.set()
+        await stopping
     assert held_copy.was_resumed
 
 
-def test_a_snapshot_waits_for_a_rewrite_without_blocking_the_loop(tmp_path, held_copy, monkeypatch):
-    async def scenario():
-        async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
-            leader = await cluster.leader()
-            host = next(host for host in cluster.hosts.values() if host is not leader)
-            await waste(host)
-            compacting = asyncio.create_task(host.request("disk.compact"))
-            await until(lambda: held_copy.began)
-            with monkeypatch.context() as patch:
-                patch.setattr(host.driver, "on_message", lambda *_: None)
-                for number in range(20):
-                    await leader.kv.put("key", number)
-                await leader.snapshot()
-                leader.driver.compact()
-                missed = host.driver.journal.last_index + 1
-                await until(lambda: leader.driver.journal.base_index > missed)
-            await until(lambda: host.driver._installing)
-            await asyncio.sleep(1)
-            held_copy.resume.set()
-            assert "state" in [file["file"] for file in (await compacting)["files"]]
-            assert await host.kv.get("key") == 19
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_a_snapshot_waits_for_a_rewrite_without_blocking_the_loop(
+    tmp_path, held_copy, monkeypatch
+):
+    async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
+        leader = await cluster.leader()
+        host = next(host for host in cluster.hosts.values() if host is not leader)
+        await waste(host)
+        compacting = asyncio.create_task(host.request("disk.compact"))
+        await until(lambda: held_copy.began)
+        with monkeypatch.context() as patch:
+            patch.setattr(host.driver, "on_message", lambda *_: None)
+            for number in range(20):
+                await leader.kv.put("key", number)
+            await leader.snapshot()
+            leader.driver.compact()
+            missed = host.driver.journal.last_index + 1
+            await until(lambda: leader.driver.journal.base_index > missed)
+        await until(lambda: host.driver._installing)
+        await asyncio.sleep(1)
+        held_copy.resume.set()
+        assert "state" in [file["file"] for file in (await compacting)["files"]]
+        assert await host.kv.get("key") == 19
     assert held_copy.was_resumed
 
 

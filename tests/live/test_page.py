@@ -138,26 +138,23 @@ async def the_hosts_die(reader, cluster):
     await reader.looks("no-answer")
 
 
-def test_a_night_at_the_page(tmp_path):
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_night_at_the_page(tmp_path):
     program = chromium()
-
-    async def scenario():
-        async with window(program) as tabs, shop(tmp_path) as cluster:
-            reader = Reader(await tabs.new_page())
-            home = f"http://{cluster.hosts['a'].admin_address}/"
-            await reader.page.set_viewport_size(PHONE)
-            await reader.page.goto(home)
-            for scene in (
-                all_is_well,
-                an_agent_is_moved_and_stopped,
-                a_host_is_drained_and_another_leads,
-                links_are_cut_and_heal,
-                a_disk_fills,
-                the_hosts_die,
-            ):
-                await scene(reader, cluster)
-            assert all(request.url.startswith(home) for request in reader.requests)
-            orders = [request for request in reader.requests if request.method != "GET"]
-            assert len(orders) == len(reader.questions) - 1, "each but the one that was declined"
-
-    asyncio.run(scenario())
+    async with window(program) as tabs, shop(tmp_path) as cluster:
+        reader = Reader(await tabs.new_page())
+        home = f"http://{cluster.hosts['a'].admin_address}/"
+        await reader.page.set_viewport_size(PHONE)
+        await reader.page.goto(home)
+        for scene in (
+            all_is_well,
+            an_agent_is_moved_and_stopped,
+            a_host_is_drained_and_another_leads,
+            links_are_cut_and_heal,
+            a_disk_fills,
+            the_hosts_die,
+        ):
+            await scene(reader, cluster)
+        assert all(request.url.startswith(home) for request in reader.requests)
+        orders = [request for request in reader.requests if request.method != "GET"]
+        assert len(orders) == len(reader.questions) - 1, "each but the one that was declined"

@@ -189,21 +189,18 @@ async def charts_and_events(reader, cluster, expect):
     await reader.looks("events-folded")
 
 
-def test_runs_charts_and_events(tmp_path):
+@pytest.mark.runner(run=asyncio.run)
+async def test_runs_charts_and_events(tmp_path):
     from playwright.async_api import expect
 
     program = chromium()
-
-    async def scenario():
-        async with window(program) as tabs, shop(tmp_path) as cluster:
-            await start_orders(cluster)
-            reader = Reader(await tabs.new_page())
-            await reader.page.set_viewport_size(PHONE)
-            await reader.page.goto(f"http://{cluster.hosts['a'].admin_address}/")
-            await reader.signs_in(TOKENS["read"])
-            slow = [long_lists] if os.environ.get("QUORATE_SOAK") == "1" else []
-            runs = the_list, single_runs, *slow, awkward_runs, parents_and_children
-            for scene in (*runs, charts_and_events):
-                await scene(reader, cluster, expect)
-
-    asyncio.run(scenario())
+    async with window(program) as tabs, shop(tmp_path) as cluster:
+        await start_orders(cluster)
+        reader = Reader(await tabs.new_page())
+        await reader.page.set_viewport_size(PHONE)
+        await reader.page.goto(f"http://{cluster.hosts['a'].admin_address}/")
+        await reader.signs_in(TOKENS["read"])
+        slow = [long_lists] if os.environ.get("QUORATE_SOAK") == "1" else []
+        runs = the_list, single_runs, *slow, awkward_runs, parents_and_children
+        for scene in (*runs, charts_and_events):
+            await scene(reader, cluster, expect)

@@ -163,41 +163,38 @@ async def clients_are_listed(reader, cluster):
     await reader.looks("clients-incomplete")
 
 
-def test_work_is_debugged_at_the_page(tmp_path, monkeypatch):
+@pytest.mark.runner(run=asyncio.run)
+async def test_work_is_debugged_at_the_page(tmp_path, monkeypatch):
     program = chromium()
     monkeypatch.setattr("quorate.hosts.health.queues.UNSERVED_AFTER_S", 1)
+    cluster, tasks = Shop(tmp_path), []
 
-    async def scenario():
-        cluster, tasks = Shop(tmp_path), []
+    def start(work):
+        tasks.append(asyncio.create_task(work))
 
-        def start(work):
-            tasks.append(asyncio.create_task(work))
+    async def end_tasks():
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
-        async def end_tasks():
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-        async with asyncio.timeout(1500), window(program) as tabs, AsyncExitStack() as stack:
-            await cluster.links.open()
-            stack.push_async_callback(cluster.links.close)
-            a, b, _ = (await stack.enter_async_context(cluster)).hosts.values()
-            reader = Reader(await tabs.new_page())
-            await reader.page.set_viewport_size(PHONE)
-            await reader.page.goto(f"http://{a.admin_address}/")
-            await reader.signs_in(TOKENS["read"])
-            await nothing_is_in_use(reader)
-            client, _ = [
-                await stack.enter_async_context(
-                    quorate.connect(host.admin_address, token=token, discover=False, **PATIENT)
-                )
-                for host, token in ((b, TOKENS["operate"]), (a, TOKENS["read"]))
-            ]
-            stack.push_async_callback(end_tasks)
-            await queues_are_worked_on(reader, a, client, start)
-            await dead_letters_are_retried_and_deleted(reader, a)
-            await locks_are_held(reader, a, client, start)
-            await guards_trip(reader, a, client)
-            await clients_are_listed(reader, cluster)
-
-    asyncio.run(scenario())
+    async with asyncio.timeout(1500), window(program) as tabs, AsyncExitStack() as stack:
+        await cluster.links.open()
+        stack.push_async_callback(cluster.links.close)
+        a, b, _ = (await stack.enter_async_context(cluster)).hosts.values()
+        reader = Reader(await tabs.new_page())
+        await reader.page.set_viewport_size(PHONE)
+        await reader.page.goto(f"http://{a.admin_address}/")
+        await reader.signs_in(TOKENS["read"])
+        await nothing_is_in_use(reader)
+        client, _ = [
+            await stack.enter_async_context(
+                quorate.connect(host.admin_address, token=token, discover=False, **PATIENT)
+            )
+            for host, token in ((b, TOKENS["operate"]), (a, TOKENS["read"]))
+        ]
+        stack.push_async_callback(end_tasks)
+        await queues_are_worked_on(reader, a, client, start)
+        await dead_letters_are_retried_and_deleted(reader, a)
+        await locks_are_held(reader, a, client, start)
+        await guards_trip(reader, a, client)
+        await clients_are_listed(reader, cluster)

@@ -87,19 +87,17 @@ def test_steps(tmp_path):
         Exporter.gate.set()
 
 
-def test_fifty_jobs_run_at_once(tmp_path):
+@pytest.mark.runner(run=asyncio.run)
+async def test_fifty_jobs_run_at_once(tmp_path):
     barrier = threading.Barrier(50, timeout=WAIT_S)
 
     def meet(_):
         barrier.wait()
         return where()
 
-    async def main():
-        async with host_in(tmp_path, meet, concurrency=50) as host:
-            jobs = await asyncio.gather(*(host.queue("q").put(n) for n in range(50)))
-            assert [await job for job in jobs] == [[False, job.id] for job in jobs]
-
-    asyncio.run(main())
+    async with host_in(tmp_path, meet, concurrency=50) as host:
+        jobs = await asyncio.gather(*(host.queue("q").put(n) for n in range(50)))
+        assert [await job for job in jobs] == [[False, job.id] for job in jobs]
 
 
 @pytest.mark.parametrize("injected_bug", [False, True])
@@ -140,20 +138,17 @@ async def test_errors_of_a_thread_reach_the_caller():
     assert "async def" in caught.value.__notes__[0]
 
 
-def test_a_call_that_is_cancelled_while_it_waits_for_a_thread_never_runs(monkeypatch):
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_call_that_is_cancelled_while_it_waits_for_a_thread_never_runs(monkeypatch):
     monkeypatch.setattr(functions, "THREADS_MAX", 1)
     monkeypatch.setattr(functions, "_threads", functions._Threads())
     gate, began = threading.Event(), []
-
-    async def main():
-        first = asyncio.create_task(call_function(gate.wait, WAIT_S))
-        await asyncio.sleep(0)
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(call_function(began.append, "cancelled"), 0.05)
-        gate.set()
-        await asyncio.gather(first, call_function(began.append, "later"))
-
-    asyncio.run(main())
+    first = asyncio.create_task(call_function(gate.wait, WAIT_S))
+    await asyncio.sleep(0)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(call_function(began.append, "cancelled"), 0.05)
+    gate.set()
+    await asyncio.gather(first, call_function(began.append, "later"))
     assert began == ["later"]
 
 

@@ -94,47 +94,42 @@ async def test_the_command_and_the_events(tmp_path, capsys):
             assert await events("agents/office/call", "1", "POST", call) == [("2", '"b"')]
 
 
-def test_the_page(tmp_path):
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_page(tmp_path):
     from playwright.async_api import expect
 
     program, odd = chromium(), "<i>report</i>/50% #1"
-
-    async def scenario():
-        async with office(tmp_path) as (host, agent), window(program) as tabs:
-            await host.runs.schedule("weekly", agent.report("tea"), every=7 * 86_400)
-            for id_, wanted in (("coffee", False), ("cocoa", True)):
-                other = await host.runs.start(agent.report(id_), request_id=id_)
-                await other.send("approved", wanted)
-                with suppress(ValueError):
-                    await other
-            run = await host.runs.start(agent.report("<b>tea</b>"), request_id=odd)
-            page = await tabs.new_page()
-            page.on("dialog", lambda question: question.accept())
-            await page.goto(f"http://{host.admin_address}/runs")
-            await page.fill("#token", TOKEN)
-            await page.press("#token", "Enter")
-            await expect(page.locator("#runs a")).to_have_text([odd, "cocoa", "coffee"])
-            await expect(page.locator("#counts")).to_contain_text("1 done1 failed")
-            await expect(page.locator("#schedules")).to_contain_text("weekly")
-            await page.click("#runs a >> nth=0")
-            await expect(page.locator("#steps li")).to_contain_text(
-                ["<b>tea</b>", "say a", "say b"]
-            )
-            await page.click("#cancel")
-            await expect(page.locator("#steps button")).to_have_count(3)
-            assert run.status == "cancelled"
-            await page.screenshot(path=tmp_path / "runs.png", full_page=True)
-            await page.click("#steps button >> nth=1")
-            await expect(page.locator("#cancel")).to_be_visible()
-            await run.send("approved", True)
-            await expect(page.locator("#about")).to_have_text('done "<b>tea</b>"')
-            await page.select_option("#state", "failed")
-            await expect(page.locator("#runs a")).to_have_text(["coffee"])
-            await page.set_viewport_size({"width": 390, "height": 700})
-            await page.emulate_media(color_scheme="dark")
-            assert await page.evaluate("document.documentElement.scrollWidth") <= 390
-            await page.screenshot(path=tmp_path / "runs-phone.png", full_page=True)
-            await page.goto(f"http://{host.admin_address}/runs#cocoa")
-            await expect(page.locator("#about")).to_have_text('done "cocoa"')
-
-    asyncio.run(scenario())
+    async with office(tmp_path) as (host, agent), window(program) as tabs:
+        await host.runs.schedule("weekly", agent.report("tea"), every=7 * 86_400)
+        for id_, wanted in (("coffee", False), ("cocoa", True)):
+            other = await host.runs.start(agent.report(id_), request_id=id_)
+            await other.send("approved", wanted)
+            with suppress(ValueError):
+                await other
+        run = await host.runs.start(agent.report("<b>tea</b>"), request_id=odd)
+        page = await tabs.new_page()
+        page.on("dialog", lambda question: question.accept())
+        await page.goto(f"http://{host.admin_address}/runs")
+        await page.fill("#token", TOKEN)
+        await page.press("#token", "Enter")
+        await expect(page.locator("#runs a")).to_have_text([odd, "cocoa", "coffee"])
+        await expect(page.locator("#counts")).to_contain_text("1 done1 failed")
+        await expect(page.locator("#schedules")).to_contain_text("weekly")
+        await page.click("#runs a >> nth=0")
+        await expect(page.locator("#steps li")).to_contain_text(["<b>tea</b>", "say a", "say b"])
+        await page.click("#cancel")
+        await expect(page.locator("#steps button")).to_have_count(3)
+        assert run.status == "cancelled"
+        await page.screenshot(path=tmp_path / "runs.png", full_page=True)
+        await page.click("#steps button >> nth=1")
+        await expect(page.locator("#cancel")).to_be_visible()
+        await run.send("approved", True)
+        await expect(page.locator("#about")).to_have_text('done "<b>tea</b>"')
+        await page.select_option("#state", "failed")
+        await expect(page.locator("#runs a")).to_have_text(["coffee"])
+        await page.set_viewport_size({"width": 390, "height": 700})
+        await page.emulate_media(color_scheme="dark")
+        assert await page.evaluate("document.documentElement.scrollWidth") <= 390
+        await page.screenshot(path=tmp_path / "runs-phone.png", full_page=True)
+        await page.goto(f"http://{host.admin_address}/runs#cocoa")
+        await expect(page.locator("#about")).to_have_text('done "cocoa"')

@@ -70,29 +70,26 @@ async def round_of_restarts(arena: FailoverScenario) -> int:
 @pytest.mark.skipif(
     os.environ.get("QUORATE_SOAK") != "1", reason="a minute long: make soak runs it"
 )
-def test_an_upgrade_loses_nothing_and_fails_no_more_calls_than_a_restart(
+@pytest.mark.runner(run=asyncio.run)
+async def test_an_upgrade_loses_nothing_and_fails_no_more_calls_than_a_restart(
     released: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("QUORATE_RELEASED", str(released))
-
-    async def scenario() -> None:
-        async with Released(tmp_path / "data") as arena:
-            await arena.wait_for_leader()
-            loading = asyncio.ensure_future(arena.start_load(WRITERS, RATE / WRITERS))
-            restarts = [await round_of_restarts(arena) for _ in range(ROUNDS)]
-            await loading
-            arena.lab.module = FailoverScenario.module
-            upgrade = await round_of_restarts(arena)
-            after = [await round_of_restarts(arena) for _ in range(ROUNDS)]
-            verdicts = await arena.verify()
-            print(
-                f"{arena.ledger.acked_count} acknowledged; failed calls: restarts {restarts}, "
-                f"upgrade {upgrade}, restarts after it {after}; {verdicts}"
-            )
-            assert all(verdict.held for verdict in verdicts), verdicts
-            assert upgrade <= max(restarts + after)
-
-    asyncio.run(scenario())
+    async with Released(tmp_path / "data") as arena:
+        await arena.wait_for_leader()
+        loading = asyncio.ensure_future(arena.start_load(WRITERS, RATE / WRITERS))
+        restarts = [await round_of_restarts(arena) for _ in range(ROUNDS)]
+        await loading
+        arena.lab.module = FailoverScenario.module
+        upgrade = await round_of_restarts(arena)
+        after = [await round_of_restarts(arena) for _ in range(ROUNDS)]
+        verdicts = await arena.verify()
+        print(
+            f"{arena.ledger.acked_count} acknowledged; failed calls: restarts {restarts}, "
+            f"upgrade {upgrade}, restarts after it {after}; {verdicts}"
+        )
+        assert all(verdict.held for verdict in verdicts), verdicts
+        assert upgrade <= max(restarts + after)
 
 
 def test_hosts_of_both_versions_show_the_same(released: Path, tmp_path: Path) -> None:

@@ -42,4 +42,5 @@ def test_every_level_of_the_api_has_its_promises_and_every_promise_its_tests() -
 def test_a_promise_names_a_test_that_is_there(test_id: str) -> None:
     path, _, function = test_id.partition("::")
     tree = ast.parse((ROOT / "tests" / path).read_text(encoding="utf-8"))
-    assert function in {node.name for node in tree.body if isinstance(node, ast.FunctionDef)}
+    definitions = (ast.FunctionDef, ast.AsyncFunctionDef)
+    assert function in {node.name for node in tree.body if isinstance(node, definitions)}

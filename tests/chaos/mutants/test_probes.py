@@ -7,6 +7,8 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from quorate.chaos.control.register import ControlRegister
 from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.mutants.find import first_seen, is_known
@@ -92,17 +94,14 @@ class Registers:
         return await self.put(key, value, timeout=timeout)
 
 
-def test_the_control_leaves_the_place_in_the_log_out() -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_control_leaves_the_place_in_the_log_out() -> None:
     events: list[Event] = []
     host: Any = SimpleNamespace(id="a", kv=Registers())
     nothing: Any = None
     client = Client(host, "a.1/0", rng=Random(1), resource=nothing, sink=events.append)
-
-    async def some() -> None:
-        for _ in range(30):
-            await ControlRegister().invoke(client)
-
-    asyncio.run(some())
+    for _ in range(30):
+        await ControlRegister().invoke(client)
     assert {event.f for event in events if event.type == "invoke"} == {"read", "write", "cas"}
     assert {event.type for event in events} == {"invoke", "ok"}
     assert all(event.witness is None for event in events)

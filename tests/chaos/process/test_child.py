@@ -25,8 +25,8 @@ Lines = list[dict[str, Any]]
 
 
 def run_with_child(
-    tmp_path: Path,
     scenario: Callable[[Child, Lines], Awaitable[None]],
+    tmp_path: Path,
     settings: dict[str, Any] = SETTINGS,
 ) -> Lines:
     """Run a scenario with a process. Return every line that it printed."""
@@ -56,17 +56,17 @@ def test_ready_and_answers(tmp_path: Path) -> None:
         with pytest.raises(ChildFailed, match="is not running"):
             await process.request("anything")
 
-    assert [line["k"] for line in run_with_child(tmp_path, scenario)] == ["ready", *["answer"] * 3]
+    assert [line["k"] for line in run_with_child(scenario, tmp_path)] == ["ready", *["answer"] * 3]
 
 
-def test_no_answer_within_the_deadline(tmp_path: Path) -> None:
-    async def scenario(process: Child, events: Lines) -> None:
-        await process.wait_ready(300)
-        with pytest.raises(ChildFailed, match="did not answer 'silence' within"):
-            await process.request("silence", 0.1)
-        assert (await process.request("still here"))["ok"]
-
-    run_with_child(tmp_path, scenario)
+@pytest.mark.runner(run=run_with_child, forward=["tmp_path"])
+async def test_no_answer_within_the_deadline(
+    process: Child, events: Lines, /, tmp_path: Path
+) -> None:
+    await process.wait_ready(300)
+    with pytest.raises(ChildFailed, match="did not answer 'silence' within"):
+        await process.request("silence", 0.1)
+    assert (await process.request("still here"))["ok"]
 
 
 def test_a_death_in_the_middle_of_a_line_fails_pending_commands(tmp_path: Path) -> None:
@@ -76,29 +76,27 @@ def test_a_death_in_the_middle_of_a_line_fails_pending_commands(tmp_path: Path) 
             await process.request("die")
         assert await process.wait() == -signal.SIGKILL
 
-    assert [line["k"] for line in run_with_child(tmp_path, scenario)] == ["ready"]
+    assert [line["k"] for line in run_with_child(scenario, tmp_path)] == ["ready"]
 
 
-def test_pause_and_resume(tmp_path: Path) -> None:
-    async def scenario(process: Child, events: Lines) -> None:
+@pytest.mark.runner(run=run_with_child, forward=["tmp_path"])
+async def test_pause_and_resume(process: Child, events: Lines, /, tmp_path: Path) -> None:
+    await process.wait_ready(300)
+    process.pause()
+    with pytest.raises(ChildFailed):
+        await process.request("anything", 0.2)
+    process.resume()
+    assert (await process.request("again"))["ok"]
+    process.pause()
+    assert await process.terminate() == 7
+
+
+@pytest.mark.runner({**SETTINGS, "plant": "fails"}, run=run_with_child, forward=["tmp_path"])
+async def test_a_failed_start_quotes_the_error_and_the_log(
+    process: Child, events: Lines, /, tmp_path: Path
+) -> None:
+    with pytest.raises(ChildFailed, match=r"it cannot start.*the reason is here"):
         await process.wait_ready(300)
-        process.pause()
-        with pytest.raises(ChildFailed):
-            await process.request("anything", 0.2)
-        process.resume()
-        assert (await process.request("again"))["ok"]
-        process.pause()
-        assert await process.terminate() == 7
-
-    run_with_child(tmp_path, scenario)
-
-
-def test_a_failed_start_quotes_the_error_and_the_log(tmp_path: Path) -> None:
-    async def scenario(process: Child, events: Lines) -> None:
-        with pytest.raises(ChildFailed, match=r"it cannot start.*the reason is here"):
-            await process.wait_ready(300)
-
-    run_with_child(tmp_path, scenario, {**SETTINGS, "plant": "fails"})
 
 
 def test_a_stopped_child_ends_with_a_parent_that_is_killed(tmp_path: Path) -> None:

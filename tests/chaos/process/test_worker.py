@@ -32,29 +32,26 @@ emit("stopped", by=asyncio.run(serve(handlers_of(More()), on_error=on_error, hos
 """
 
 
-def test_commands_overlap_and_each_gets_its_result_or_error(tmp_path: Path) -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_commands_overlap_and_each_gets_its_result_or_error(tmp_path: Path) -> None:
     events: list[Event] = []
-
-    async def scenario() -> None:
-        command = [sys.executable, "-S", "-c", PROGRAM]
-        child = await Child.start(
-            "a", command, log=tmp_path / "log", timeout_s=300, on_event=events.append
-        )
-        try:
-            child.send("hang")
-            for value in (None, [1], {"ok": False, "id": 0}, "x" * 1_000_000):
-                assert await child.call("echo", value=value) == value
-            refusal = await child.request("refuse")
-            assert (refusal["ok"], refusal["error"]) == (False, "Unavailable")
-            assert refusal["text"] == "no majority" and "outcome" in refusal
-            with pytest.raises(ChildFailed, match="a: KeyError: 'value'"):
-                await child.call("echo")
-            with pytest.raises(ChildFailed, match="unknown command 'x'; use echo, hang, refuse"):
-                await child.call("x")
-        finally:
-            assert await child.stop() == 0
-
-    asyncio.run(scenario())
+    command = [sys.executable, "-S", "-c", PROGRAM]
+    child = await Child.start(
+        "a", command, log=tmp_path / "log", timeout_s=300, on_event=events.append
+    )
+    try:
+        child.send("hang")
+        for value in (None, [1], {"ok": False, "id": 0}, "x" * 1_000_000):
+            assert await child.call("echo", value=value) == value
+        refusal = await child.request("refuse")
+        assert (refusal["ok"], refusal["error"]) == (False, "Unavailable")
+        assert refusal["text"] == "no majority" and "outcome" in refusal
+        with pytest.raises(ChildFailed, match="a: KeyError: 'value'"):
+            await child.call("echo")
+        with pytest.raises(ChildFailed, match="unknown command 'x'; use echo, hang, refuse"):
+            await child.call("x")
+    finally:
+        assert await child.stop() == 0
     assert (events[0]["k"], events[0]["host"]) == ("ready", "a")
     assert [event["do"] for event in events if event["k"] == "bug"] == ["echo", "x"]
     assert events[-1] == {"k": "stopped", "by": {"do": "stop"}}

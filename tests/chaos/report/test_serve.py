@@ -20,7 +20,7 @@ from tests.chaos.report.tell import parse
 Visit = Callable[[aiohttp.ClientSession, str], Awaitable[None]]
 
 
-def visit(folder: Path, scenario: Visit) -> None:
+def visit(scenario: Visit, folder: Path) -> None:
     """Serve the folder for the duration of the scenario."""
 
     async def main() -> None:
@@ -56,33 +56,33 @@ async def text(session: aiohttp.ClientSession, url: str, status: int = 200, **mo
         return await answer.text()
 
 
-def test_the_list_shows_every_run_with_its_verdict_the_newest_first(runs: Path) -> None:
-    async def scenario(session: aiohttp.ClientSession, url: str) -> None:
-        assert url.startswith("http://127.0.0.1:")
-        root = parse(await text(session, url))
-        rows = [[cell.text for cell in row.all("td")] for row in root.all("tr")[1:]]
-        assert [row[0] for row in rows] == ["✗ broken", "✓ held"]
-        assert rows[0][1] == "20260102-000000-register-none-2"
-        for link in root.all("a"):
-            await text(session, url + link.attributes["href"].lstrip("/"))
+@pytest.mark.runner(run=visit, forward=["runs"])
+async def test_the_list_shows_every_run_with_its_verdict_the_newest_first(
+    session: aiohttp.ClientSession, url: str, /, runs: Path
+) -> None:
+    assert url.startswith("http://127.0.0.1:")
+    root = parse(await text(session, url))
+    rows = [[cell.text for cell in row.all("td")] for row in root.all("tr")[1:]]
+    assert [row[0] for row in rows] == ["✗ broken", "✓ held"]
+    assert rows[0][1] == "20260102-000000-register-none-2"
+    for link in root.all("a"):
+        await text(session, url + link.attributes["href"].lstrip("/"))
 
-    visit(runs, scenario)
 
+@pytest.mark.runner(run=visit, forward=["runs"])
+async def test_latest_follows_the_link(
+    session: aiohttp.ClientSession, url: str, /, runs: Path
+) -> None:
+    async def latest() -> tuple[str, str]:
+        frame = parse(await text(session, f"{url}latest")).all("iframe")[0]
+        return frame.attributes["src"], json.loads(await text(session, f"{url}state"))["latest"]
 
-def test_latest_follows_the_link(runs: Path) -> None:
-    async def scenario(session: aiohttp.ClientSession, url: str) -> None:
-        async def latest() -> tuple[str, str]:
-            frame = parse(await text(session, f"{url}latest")).all("iframe")[0]
-            return frame.attributes["src"], json.loads(await text(session, f"{url}state"))["latest"]
-
-        first = "20260102-000000-register-none-2"
-        assert await latest() == (f"/runs/{first}/", first)
-        (runs / "next").symlink_to("20260101-000000-register-none-1")
-        (runs / "next").replace(runs / "latest")
-        second = "20260101-000000-register-none-1"
-        assert await latest() == (f"/runs/{second}/", second)
-
-    visit(runs, scenario)
+    first = "20260102-000000-register-none-2"
+    assert await latest() == (f"/runs/{first}/", first)
+    (runs / "next").symlink_to("20260101-000000-register-none-1")
+    (runs / "next").replace(runs / "latest")
+    second = "20260101-000000-register-none-1"
+    assert await latest() == (f"/runs/{second}/", second)
 
 
 def test_the_page_of_a_run_in_progress_is_regenerated(runs: Path) -> None:
@@ -100,7 +100,7 @@ def test_the_page_of_a_run_in_progress_is_regenerated(runs: Path) -> None:
         page = parse(await text(session, f"{url}runs/{place.name}/"))
         assert "Held" in page.by_id("verdict").text
 
-    visit(runs, scenario)
+    visit(scenario, runs)
 
 
 def test_only_files_of_runs_are_handed_out(runs: Path) -> None:
@@ -126,15 +126,15 @@ def test_only_files_of_runs_are_handed_out(runs: Path) -> None:
             await text(session, url + path, 404)
         await text(session, url, 403, Host="evil.example")
 
-    visit(runs, scenario)
+    visit(scenario, runs)
 
 
-def test_a_folder_without_runs_says_how_to_make_one(tmp_path: Path) -> None:
-    async def scenario(session: aiohttp.ClientSession, url: str) -> None:
-        assert "quorate chaos run" in await text(session, url)
-        assert "No run yet" in await text(session, f"{url}latest")
-
-    visit(tmp_path, scenario)
+@pytest.mark.runner(run=visit, forward=["tmp_path"])
+async def test_a_folder_without_runs_says_how_to_make_one(
+    session: aiohttp.ClientSession, url: str, /, tmp_path: Path
+) -> None:
+    assert "quorate chaos run" in await text(session, url)
+    assert "No run yet" in await text(session, f"{url}latest")
 
 
 def test_a_run_json_of_any_kind_leaves_the_list_whole(runs: Path) -> None:
@@ -145,7 +145,7 @@ def test_a_run_json_of_any_kind_leaves_the_list_whole(runs: Path) -> None:
     async def scenario(session: aiohttp.ClientSession, url: str) -> None:
         assert len(parse(await text(session, url)).all("tr")) == 8
 
-    visit(runs, scenario)
+    visit(scenario, runs)
 
 
 def test_no_folder_and_a_taken_port_are_reported(tmp_path: Path) -> None:
@@ -154,6 +154,6 @@ def test_no_folder_and_a_taken_port_are_reported(tmp_path: Path) -> None:
         with pytest.raises(ConfigError, match="another port"):
             await serve(tmp_path, port)
 
-    visit(tmp_path, scenario)
+    visit(scenario, tmp_path)
     with pytest.raises(ConfigError, match="not a folder of runs"):
         asyncio.run(serve(tmp_path / "missing"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from quorate.chaos.virtual import learners
@@ -44,3 +44,9 @@ def run(cluster: VirtualCluster, scenario: Coroutine[Any, Any, None]) -> None:
         cluster.loop.run_until_complete(whole())
     finally:
         cluster.loop.close()
+
+
+def run_seeded(scenario: Callable[..., Any], hosts: int, *, seed: int, **settings: Any) -> None:
+    """Run `scenario(cluster)` on a new cluster with that seed."""
+    cluster = VirtualCluster(hosts, settings, seed=seed)
+    run(cluster, scenario(cluster))

@@ -91,24 +91,24 @@ def test_watches_share_decoded_pages(monkeypatch: pytest.MonkeyPatch) -> None:
         run(check_sharing(monkeypatch))
 
 
-def test_shared_pages_are_bounded_and_hide_no_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.runner(run=run)
+async def test_shared_pages_are_bounded_and_hide_no_compaction(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(history_reader, "SHARED_BYTES_MAX", 300_000)
-
-    async def scenario() -> None:
-        async with VirtualCluster.local(1) as cluster:
-            host = cluster.hosts["a"]
-            await fill(host.kv, 3000)
-            await take(host.kv.watch("key/", from_revision=1), 3000, [])
-            pages = host.group.history._pages
-            assert 0 < len(pages) <= 3
-            monkeypatch.setattr(events.EventLog, "oldest_revision", 3000)
-            with pytest.raises(quorate.Compacted):
-                await anext(host.kv.watch("key/", from_revision=pages[0].first))
-
-    run(scenario())
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        await fill(host.kv, 3000)
+        await take(host.kv.watch("key/", from_revision=1), 3000, [])
+        pages = host.group.history._pages
+        assert 0 < len(pages) <= 3
+        monkeypatch.setattr(events.EventLog, "oldest_revision", 3000)
+        with pytest.raises(quorate.Compacted):
+            await anext(host.kv.watch("key/", from_revision=pages[0].first))
 
 
-def test_cancelled_turns_lose_nothing_and_errors_reach_their_reader(
+@pytest.mark.runner(run=run)
+async def test_cancelled_turns_lose_nothing_and_errors_reach_their_reader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(history_reader, "SLICE_EVENTS", 1)
@@ -126,18 +126,15 @@ def test_cancelled_turns_lose_nothing_and_errors_reach_their_reader(
             values += [] if step.cancelled() else [step.result().value]
         return values
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(1) as cluster:
-            host = cluster.hosts["a"]
-            await fill(host.kv, 60)
-            watches = [host.kv.watch("key/", from_revision=1) for _ in range(4)]
-            failing = host.group.history.take_turn(lambda: 1 // 0)
-            *found, error = await asyncio.gather(
-                *map(impatient, watches), failing, return_exceptions=True
-            )
-            assert found == [[*range(60)]] * 4 and isinstance(error, ZeroDivisionError)
-
-    run(scenario())
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        await fill(host.kv, 60)
+        watches = [host.kv.watch("key/", from_revision=1) for _ in range(4)]
+        failing = host.group.history.take_turn(lambda: 1 // 0)
+        *found, error = await asyncio.gather(
+            *map(impatient, watches), failing, return_exceptions=True
+        )
+        assert found == [[*range(60)]] * 4 and isinstance(error, ZeroDivisionError)
 
 
 def test_a_page_finds_exactly_the_keys_under_a_prefix() -> None:

@@ -218,18 +218,15 @@ async def test_nothing_is_forgotten_before_the_switch() -> None:
         assert host.machine.requests_size_bytes == size_bytes
 
 
-def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.runner(run=run)
+async def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(request_tracker, "TRACKED_IDS_MAX", 2)
-
-    async def scenario() -> None:
-        async with VirtualCluster.local(1) as cluster:
-            await asyncio.sleep(3)
-            store = cluster.hosts["a"].store("carts")
-            await asyncio.gather(*(store.put("key", number, retry=2) for number in range(5)))
-            await asyncio.sleep(1)
-            assert stored_ids(cluster) == (0, 3)
-
-    run(scenario())
+    async with VirtualCluster.local(1) as cluster:
+        await asyncio.sleep(3)
+        store = cluster.hosts["a"].store("carts")
+        await asyncio.gather(*(store.put("key", number, retry=2) for number in range(5)))
+        await asyncio.sleep(1)
+        assert stored_ids(cluster) == (0, 3)
 
 
 WRITES: dict[str, Callable[[quorate.Host, str], Call]] = {

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.raft.elections import Elections
 from quorate.core.raft.membership import Membership
 from quorate.hosts.runtime import runtime
-from tests.chaos.virtual.support import run
+from tests.chaos.virtual.support import run, run_seeded
 from tests.core.raft.contracts.ours import QuorateCluster
 
 
@@ -58,26 +58,24 @@ async def recovers(a, voters):
         (3, "c", False, True),
     ],
 )
-def test_forced_removals_complete_while_disks_are_lost(count, lost, is_back, bug, monkeypatch):
-    cluster = VirtualCluster(count, {}, seed=1)
-
-    async def scenario():
-        a = await led_by_a(cluster)
-        if bug:
-            skip_confirmation(monkeypatch)
-        for host_id in lost:
-            await lose_disk(cluster, host_id)
-            if is_back:
-                await cluster.restart(host_id)
-        await asyncio.sleep(0.5)
-        for host_id in "bcdefg"[: count - 1 - len(lost)]:
-            with suppress(*([QuorateError] if bug else [])):
-                await a.members.remove(host_id, force=True, timeout=3)
-        for host_id in "" if is_back else lost:
+@pytest.mark.runner(run=run_seeded, forward=["count"], seed=1)
+async def test_forced_removals_complete_while_disks_are_lost(
+    cluster: VirtualCluster, /, count, lost, is_back, bug, monkeypatch
+):
+    a = await led_by_a(cluster)
+    if bug:
+        skip_confirmation(monkeypatch)
+    for host_id in lost:
+        await lose_disk(cluster, host_id)
+        if is_back:
             await cluster.restart(host_id)
-        assert await recovers(a, "a" + lost) != bug
-
-    run(cluster, scenario())
+    await asyncio.sleep(0.5)
+    for host_id in "bcdefg"[: count - 1 - len(lost)]:
+        with suppress(*([QuorateError] if bug else [])):
+            await a.members.remove(host_id, force=True, timeout=3)
+    for host_id in "" if is_back else lost:
+        await cluster.restart(host_id)
+    assert await recovers(a, "a" + lost) != bug
 
 
 @pytest.mark.parametrize("bug", [False, True])
@@ -94,41 +92,33 @@ def test_a_removal_waits_for_a_voter_whose_death_is_not_noticed_yet(bug, monkeyp
     assert (call.acked, "b" in a.engine.configuration) == (not bug, not bug)
 
 
-def test_a_learner_that_is_needed_and_gone_is_not_promoted():
-    cluster = VirtualCluster(1, {}, seed=2)
-
-    async def scenario():
-        a = await led_by_a(cluster)
-        await cluster.restart("b", peers={}, join=True)
-        await a.members.add("b", "b:1", role="learner")
-        await asyncio.sleep(1)
-        await lose_disk(cluster, "b")
-        with pytest.raises((MembershipRefused, Unavailable), match=r"b (cannot be|did not)"):
-            await a.members.promote("b", timeout=5)
-        assert await recovers(a, "a")
-        await cluster.restart("b", peers={}, join=True)
-        await asyncio.sleep(3)
-        await a.members.promote("b")
-        assert await recovers(a, "ab")
-
-    run(cluster, scenario())
+@pytest.mark.runner(1, run=run_seeded, seed=2)
+async def test_a_learner_that_is_needed_and_gone_is_not_promoted(cluster: VirtualCluster, /):
+    a = await led_by_a(cluster)
+    await cluster.restart("b", peers={}, join=True)
+    await a.members.add("b", "b:1", role="learner")
+    await asyncio.sleep(1)
+    await lose_disk(cluster, "b")
+    with pytest.raises((MembershipRefused, Unavailable), match=r"b (cannot be|did not)"):
+        await a.members.promote("b", timeout=5)
+    assert await recovers(a, "a")
+    await cluster.restart("b", peers={}, join=True)
+    await asyncio.sleep(3)
+    await a.members.promote("b")
+    assert await recovers(a, "ab")
 
 
-def test_a_removal_without_force_is_refused_during_a_refill():
-    cluster = VirtualCluster(3, {}, seed=3)
-
-    async def scenario():
-        a = await led_by_a(cluster)
-        await lose_disk(cluster, "c")
-        await cluster.restart("c")
-        await asyncio.sleep(1)
-        with pytest.raises(MembershipRefused, match="being refilled"):
-            await a.members.remove("b")
-        await asyncio.sleep(5)
+@pytest.mark.runner(3, run=run_seeded, seed=3)
+async def test_a_removal_without_force_is_refused_during_a_refill(cluster: VirtualCluster, /):
+    a = await led_by_a(cluster)
+    await lose_disk(cluster, "c")
+    await cluster.restart("c")
+    await asyncio.sleep(1)
+    with pytest.raises(MembershipRefused, match="being refilled"):
         await a.members.remove("b")
-        assert await recovers(a, "ac")
-
-    run(cluster, scenario())
+    await asyncio.sleep(5)
+    await a.members.remove("b")
+    assert await recovers(a, "ac")
 
 
 @pytest.mark.parametrize("bug", [False, True])

@@ -10,37 +10,33 @@ from quorate import MembershipRefused, NotFound
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.versions import COMMANDS, CommandVersions
 from quorate.hosts.runtime.runtime import Runtime
-from tests.chaos.virtual.support import FAST, run
+from tests.chaos.virtual.support import FAST, run, run_seeded
 
 
-def test_a_request_changes_the_members_once() -> None:
-    cluster = VirtualCluster(3, dict(FAST), seed=6)
-
-    async def scenario() -> None:
-        a, b, c = cluster.hosts.values()
-        joining = cluster.make("d", join=True)
-        await joining.start()
-        cluster.hosts["d"] = joining
-        for host in (a, b):
-            member = await host.members.add("d", "d:1", request_id="r-1", retry=2)
-            assert member.role == "voter"
-        for host in (a, c):
-            await host.members.promote("d", request_id="r-1")
-            await host.members.readdress("d", "d:1", retry=2)
-        for host in (b, c):
-            await host.members.remove("d", request_id="r-2")
-        assert (await a.members.add("d", "d:1", request_id="r-1")).id == "d"
-        assert a.members.get("d") is None, "who was removed since is not added again"
-        with pytest.raises(NotFound):
-            await a.members.remove("d", request_id="r-3")
-        await cluster.restart("e", join=True)
-        for host in (a, b):
-            assert (await host.members.replace("c", "e", "e:1", request_id="r-4")).role == "voter"
-        assert [member.id for member in b.members.list()] == ["a", "b", "e"]
-        leader = await a.transfer_leadership(request_id="r-1")
-        assert await b.transfer_leadership(request_id="r-1", retry=2) == leader
-
-    run(cluster, scenario())
+@pytest.mark.runner(3, run=run_seeded, seed=6, **FAST)
+async def test_a_request_changes_the_members_once(cluster: VirtualCluster, /) -> None:
+    a, b, c = cluster.hosts.values()
+    joining = cluster.make("d", join=True)
+    await joining.start()
+    cluster.hosts["d"] = joining
+    for host in (a, b):
+        member = await host.members.add("d", "d:1", request_id="r-1", retry=2)
+        assert member.role == "voter"
+    for host in (a, c):
+        await host.members.promote("d", request_id="r-1")
+        await host.members.readdress("d", "d:1", retry=2)
+    for host in (b, c):
+        await host.members.remove("d", request_id="r-2")
+    assert (await a.members.add("d", "d:1", request_id="r-1")).id == "d"
+    assert a.members.get("d") is None, "who was removed since is not added again"
+    with pytest.raises(NotFound):
+        await a.members.remove("d", request_id="r-3")
+    await cluster.restart("e", join=True)
+    for host in (a, b):
+        assert (await host.members.replace("c", "e", "e:1", request_id="r-4")).role == "voter"
+    assert [member.id for member in b.members.list()] == ["a", "b", "e"]
+    leader = await a.transfer_leadership(request_id="r-1")
+    assert await b.transfer_leadership(request_id="r-1", retry=2) == leader
 
 
 @pytest.mark.parametrize("injected", [False, True])

@@ -23,38 +23,34 @@ from quorate.core.group.txn import Then, get, put
 from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.commands import RELEASED_VERSION
 from quorate.hosts.runtime.runtime import Runtime
-from tests.chaos.virtual.support import FAST, run
+from tests.chaos.virtual.support import FAST, run, run_seeded
 
 
-def test_one_id_is_one_write_on_all_hosts() -> None:
-    cluster = VirtualCluster(3, dict(FAST), seed=1)
-
-    async def scenario() -> None:
-        a, b, c = (host.kv for host in cluster.hosts.values())
-        first = await a.put("k", 1, request_id="r-1")
-        assert await b.put("k", 2, request_id="r-1") == first
-        assert await c.get("k") == 1
-        again = Then(put("k", 3), get("k"))
-        done = await a.txn(again, request_id="r-1")
-        assert done == await c.txn(again, request_id="r-1") and done.results[1].version == 2
-        for kv in (a, b):
-            with pytest.raises(Refused, match="compare"):
-                await kv.cas("k", 4, version=1, request_id="r-2")
-            deleted = await kv.delete_prefix("k", request_id="r-3")
-            assert deleted.deleted == 1
-        counts = [await kv.increment("n", 5, request_id="r-1") for kv in (a, b, c)]
-        assert counts == [5, 5, 5] and await a.increment("n", retry=2) == 6
-        for kv in (b, c):
-            await kv.update("u", only_once, default=0, request_id="r-1")
-        many = await asyncio.gather(*(kv.increment("m") for kv in (a, b, c) for _ in range(3)))
-        assert sorted(many) == list(range(1, 10))
-        with pytest.raises(WrongType):
-            await a.increment("k", "1")  # pyright: ignore[reportArgumentType]
-        names = [host.registry for host in cluster.hosts.values()]
-        bound = await names[0].register("n", 1, request_id="r-1")
-        assert await names[1].register("n", 2, request_id="r-1") == bound, "and not NameTaken"
-
-    run(cluster, scenario())
+@pytest.mark.runner(3, run=run_seeded, seed=1, **FAST)
+async def test_one_id_is_one_write_on_all_hosts(cluster: VirtualCluster, /) -> None:
+    a, b, c = (host.kv for host in cluster.hosts.values())
+    first = await a.put("k", 1, request_id="r-1")
+    assert await b.put("k", 2, request_id="r-1") == first
+    assert await c.get("k") == 1
+    again = Then(put("k", 3), get("k"))
+    done = await a.txn(again, request_id="r-1")
+    assert done == await c.txn(again, request_id="r-1") and done.results[1].version == 2
+    for kv in (a, b):
+        with pytest.raises(Refused, match="compare"):
+            await kv.cas("k", 4, version=1, request_id="r-2")
+        deleted = await kv.delete_prefix("k", request_id="r-3")
+        assert deleted.deleted == 1
+    counts = [await kv.increment("n", 5, request_id="r-1") for kv in (a, b, c)]
+    assert counts == [5, 5, 5] and await a.increment("n", retry=2) == 6
+    for kv in (b, c):
+        await kv.update("u", only_once, default=0, request_id="r-1")
+    many = await asyncio.gather(*(kv.increment("m") for kv in (a, b, c) for _ in range(3)))
+    assert sorted(many) == list(range(1, 10))
+    with pytest.raises(WrongType):
+        await a.increment("k", "1")  # pyright: ignore[reportArgumentType]
+    names = [host.registry for host in cluster.hosts.values()]
+    bound = await names[0].register("n", 1, request_id="r-1")
+    assert await names[1].register("n", 2, request_id="r-1") == bound, "and not NameTaken"
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -133,55 +129,49 @@ def test_an_id_is_known_for_an_hour_and_no_longer_than_two(monkeypatch: pytest.M
 # --- stores ---------------------------------------------------------------------------------------
 
 
-def test_a_store_takes_an_id_once_at_every_level() -> None:
-    cluster = VirtualCluster(3, dict(FAST), seed=4)
-
-    async def scenario() -> None:
-        stores = [host.store("carts") for host in cluster.hosts.values()]
-        firsts: list[Any] = []
-        for store in stores:
-            strong = await store.put("s", 1, consistency="strong", request_id="r")
-            added = await store.update(
-                "u", lambda n: only_once(n), default=0, consistency="strong", request_id="r"
-            )
-            local = await store.put("k", len(firsts), request_id="r")
-            here = await store.update("l", lambda n: only_once(n), default=0, request_id="r")
-            counted = await store.pn_counter("n").increment(5, request_id="r", retry=3, wait_for=2)
-            swapped = await store.cas("c", 1, version=0, request_id="r")
-            answers = (strong, added, local, here, counted, swapped)
-            firsts.append([(one.version, one.term, one.index) for one in answers])
-            await asyncio.sleep(1)  # the others hear of it
-        assert firsts[0] == firsts[1] == firsts[2]
-        values = [await stores[2].get(key) for key in "uklc"]
-        assert values == [1, 0, 1, 1] and await stores[1].pn_counter("n").value() == 5
-        assert await stores[0].keys() == ["c", "k", "l", "n", "s", "u"], "ids are no keys of it"
-
-    run(cluster, scenario())
+@pytest.mark.runner(3, run=run_seeded, seed=4, **FAST)
+async def test_a_store_takes_an_id_once_at_every_level(cluster: VirtualCluster, /) -> None:
+    stores = [host.store("carts") for host in cluster.hosts.values()]
+    firsts: list[Any] = []
+    for store in stores:
+        strong = await store.put("s", 1, consistency="strong", request_id="r")
+        added = await store.update(
+            "u", lambda n: only_once(n), default=0, consistency="strong", request_id="r"
+        )
+        local = await store.put("k", len(firsts), request_id="r")
+        here = await store.update("l", lambda n: only_once(n), default=0, request_id="r")
+        counted = await store.pn_counter("n").increment(5, request_id="r", retry=3, wait_for=2)
+        swapped = await store.cas("c", 1, version=0, request_id="r")
+        answers = (strong, added, local, here, counted, swapped)
+        firsts.append([(one.version, one.term, one.index) for one in answers])
+        await asyncio.sleep(1)  # the others hear of it
+    assert firsts[0] == firsts[1] == firsts[2]
+    values = [await stores[2].get(key) for key in "uklc"]
+    assert values == [1, 0, 1, 1] and await stores[1].pn_counter("n").value() == 5
+    assert await stores[0].keys() == ["c", "k", "l", "n", "s", "u"], "ids are no keys of it"
 
 
-def test_an_owner_that_has_not_heard_of_an_update_makes_it_again() -> None:
+@pytest.mark.runner(3, run=run_seeded, seed=6, **FAST)
+async def test_an_owner_that_has_not_heard_of_an_update_makes_it_again(
+    cluster: VirtualCluster, /
+) -> None:
     """The limit that the manual states, and the way round it that it names."""
-    cluster = VirtualCluster(3, dict(FAST), seed=6)
-
-    async def scenario() -> None:
-        a, b, c = cluster.hosts.values()
-        here, there = (host.store("carts").pn_counter("n") for host in (a, b))
-        await here.increment(0, request_id="first", wait_for=3)
-        for other in (b, c):
-            a.mesh.set_override(other.id, "nowhere:1")
-            other.mesh.set_override(a.id, "nowhere:1")
-        for request_id in ("same host", "another"):
-            with pytest.raises(OutcomeUnknown):
-                await here.increment(1, request_id=request_id, wait_for=2, timeout=0.5)
-        await there.increment(1, request_id="another")
-        for other in (b, c):
-            a.mesh.set_override(other.id, None)
-            other.mesh.set_override(a.id, None)
-        await here.increment(1, request_id="same host", wait_for=3, retry=5, timeout=20)
-        await asyncio.sleep(5)
-        assert [await one.value() for one in (here, there)] == [3, 3], "one, and two for the other"
-
-    run(cluster, scenario())
+    a, b, c = cluster.hosts.values()
+    here, there = (host.store("carts").pn_counter("n") for host in (a, b))
+    await here.increment(0, request_id="first", wait_for=3)
+    for other in (b, c):
+        a.mesh.set_override(other.id, "nowhere:1")
+        other.mesh.set_override(a.id, "nowhere:1")
+    for request_id in ("same host", "another"):
+        with pytest.raises(OutcomeUnknown):
+            await here.increment(1, request_id=request_id, wait_for=2, timeout=0.5)
+    await there.increment(1, request_id="another")
+    for other in (b, c):
+        a.mesh.set_override(other.id, None)
+        other.mesh.set_override(a.id, None)
+    await here.increment(1, request_id="same host", wait_for=3, retry=5, timeout=20)
+    await asyncio.sleep(5)
+    assert [await one.value() for one in (here, there)] == [3, 3], "one, and two for the other"
 
 
 def only_once(number: int) -> int:

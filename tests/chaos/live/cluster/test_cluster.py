@@ -21,9 +21,9 @@ MODULE = "tests.chaos.live.cluster.small_worker"
 
 
 def run_with_cluster(
+    scenario: Callable[[LabCluster], Awaitable[None]],
     binary: Path,
     folder: Path,
-    scenario: Callable[[LabCluster], Awaitable[None]],
     **more: Any,
 ) -> list[int]:
     """Run a scenario on a three-host cluster. Return the IDs of all processes that it started."""
@@ -54,51 +54,50 @@ def alive(pid: int) -> bool:
     return True
 
 
-def test_a_host_receives_its_settings(toxiproxy_binary: Path, tmp_path: Path) -> None:
-    async def scenario(cluster: LabCluster) -> None:
-        told_to = (await cluster.order("b", "settings"))["settings"]
-        assert told_to["workload"] == "mine" and told_to["plant"] == "P1"
-        assert told_to["incarnation"] == 1 and told_to["peers"] == ["a", "b", "c"]
-        host = told_to["host"]
-        assert host["host_id"] == "b" and host["heartbeat_s"] == 0.1
-        assert host["listen"] == host["peers"]["b"] == cluster.addresses["b"]
-        assert host["dial"] == {
-            "a": cluster.links.dialled["b", "a"],
-            "c": cluster.links.dialled["b", "c"],
-        }
-        await cluster.restart("b")
-        again = (await cluster.order("b", "settings"))["settings"]
-        assert again["incarnation"] == 2 and again["host"] == host
+@pytest.mark.runner(
+    run=run_with_cluster,
+    forward=["toxiproxy_binary", "tmp_path"],
+    plant="P1",
+    settings={"heartbeat_s": 0.1},
+    worker={"workload": "mine"},
+)
+async def test_a_host_receives_its_settings(
+    cluster: LabCluster, /, toxiproxy_binary: Path, tmp_path: Path
+) -> None:
+    told_to = (await cluster.order("b", "settings"))["settings"]
+    assert told_to["workload"] == "mine" and told_to["plant"] == "P1"
+    assert told_to["incarnation"] == 1 and told_to["peers"] == ["a", "b", "c"]
+    host = told_to["host"]
+    assert host["host_id"] == "b" and host["heartbeat_s"] == 0.1
+    assert host["listen"] == host["peers"]["b"] == cluster.addresses["b"]
+    assert host["dial"] == {
+        "a": cluster.links.dialled["b", "a"],
+        "c": cluster.links.dialled["b", "c"],
+    }
+    await cluster.restart("b")
+    again = (await cluster.order("b", "settings"))["settings"]
+    assert again["incarnation"] == 2 and again["host"] == host
 
-    run_with_cluster(
-        toxiproxy_binary,
-        tmp_path,
-        scenario,
-        plant="P1",
-        settings={"heartbeat_s": 0.1},
-        worker={"workload": "mine"},
-    )
 
-
-def test_heal_makes_everything_as_new(toxiproxy_binary: Path, tmp_path: Path) -> None:
-    async def scenario(cluster: LabCluster) -> None:
-        await cluster.links.apply(dict.fromkeys(cluster.links.pairs, Condition("refused")))
-        await cluster.kill("a")
-        cluster.pause("b")
-        with pytest.raises(ChildFailed):  # the kernel takes its time
-            await cluster.order("b", "anything", 0.3)
-        assert cluster.standing("b")
-        assert not cluster.standing("c")
-        assert (cluster.up, cluster.down, cluster.answering) == ({"b", "c"}, {"a"}, ["c"])
-        with pytest.raises(ChildFailed):
-            await cluster.order("a", "anything")
-        await cluster.heal()
-        assert cluster.answering == ["a", "b", "c"] and not cluster.links.affected
-        assert [cluster.lives(host) for host in cluster.hosts] == [2, 1, 1]
-        assert (await cluster.order("b", "anything"))["ok"]
-        assert await cluster.leader() in cluster.hosts
-
-    run_with_cluster(toxiproxy_binary, tmp_path, scenario)
+@pytest.mark.runner(run=run_with_cluster, forward=["toxiproxy_binary", "tmp_path"])
+async def test_heal_makes_everything_as_new(
+    cluster: LabCluster, /, toxiproxy_binary: Path, tmp_path: Path
+) -> None:
+    await cluster.links.apply(dict.fromkeys(cluster.links.pairs, Condition("refused")))
+    await cluster.kill("a")
+    cluster.pause("b")
+    with pytest.raises(ChildFailed):  # the kernel takes its time
+        await cluster.order("b", "anything", 0.3)
+    assert cluster.standing("b")
+    assert not cluster.standing("c")
+    assert (cluster.up, cluster.down, cluster.answering) == ({"b", "c"}, {"a"}, ["c"])
+    with pytest.raises(ChildFailed):
+        await cluster.order("a", "anything")
+    await cluster.heal()
+    assert cluster.answering == ["a", "b", "c"] and not cluster.links.affected
+    assert [cluster.lives(host) for host in cluster.hosts] == [2, 1, 1]
+    assert (await cluster.order("b", "anything"))["ok"]
+    assert await cluster.leader() in cluster.hosts
 
 
 def test_nothing_is_left_running_not_even_what_stands_still(
@@ -112,21 +111,19 @@ def test_nothing_is_left_running_not_even_what_stands_still(
 
     pids: list[int] = []
     with pytest.raises(RuntimeError, match="in the middle"):
-        pids += run_with_cluster(toxiproxy_binary, tmp_path, scenario)
+        pids += run_with_cluster(scenario, toxiproxy_binary, tmp_path)
     assert not any(map(alive, pids))
 
 
-def test_a_host_that_is_being_stopped_is_started_again_only_when_it_ended(
-    toxiproxy_binary: Path, tmp_path: Path
+@pytest.mark.runner(run=run_with_cluster, forward=["toxiproxy_binary", "tmp_path"])
+async def test_a_host_that_is_being_stopped_is_started_again_only_when_it_ended(
+    cluster: LabCluster, /, toxiproxy_binary: Path, tmp_path: Path
 ) -> None:
-    async def scenario(cluster: LabCluster) -> None:
-        stopping = asyncio.ensure_future(cluster.terminate("a"))
-        await asyncio.sleep(0)
-        stopping.cancel()
-        await cluster.start_host("a")
-        assert cluster.lives("a") == 2 and (await cluster.order("a", "anything"))["ok"]
-
-    run_with_cluster(toxiproxy_binary, tmp_path, scenario)
+    stopping = asyncio.ensure_future(cluster.terminate("a"))
+    await asyncio.sleep(0)
+    stopping.cancel()
+    await cluster.start_host("a")
+    assert cluster.lives("a") == 2 and (await cluster.order("a", "anything"))["ok"]
 
 
 def test_a_host_that_does_not_start_is_an_error_with_the_end_of_its_log(
@@ -136,4 +133,4 @@ def test_a_host_that_does_not_start_is_an_error_with_the_end_of_its_log(
         raise AssertionError("it started")
 
     with pytest.raises(LabError, match=r"(?s)did not start.*cannot start.*the reason is here"):
-        run_with_cluster(toxiproxy_binary, tmp_path, scenario, plant="fails")
+        run_with_cluster(scenario, toxiproxy_binary, tmp_path, plant="fails")

@@ -17,15 +17,13 @@ from quorate.core.wire.ports import free_ports
 from tests.chaos.live.toxiproxy.conftest import echo, halt
 from tests.chaos.live.toxiproxy.support import dialled, rest_of, say
 
-pytestmark = pytest.mark.processes
-
 PAIR = ("a", "b")
 SOON_S = 60.0
 KINDS = get_args(Kind)
 Scenario = Callable[[ProxyLinks, ToxiproxyServer], Awaitable[None]]
 
 
-def run_with_links(binary: Path, scenario: Scenario) -> None:
+def run_with_links(scenario: Scenario, binary: Path) -> None:
     async def run() -> None:
         async with asyncio.timeout(300), echo() as there, ToxiproxyServer(binary) as server:
             links = ProxyLinks(server, {"a": there, "b": there}, free_ports(2))
@@ -35,139 +33,133 @@ def run_with_links(binary: Path, scenario: Scenario) -> None:
     asyncio.run(run())
 
 
-def test_one_proxy_per_ordered_pair(toxiproxy_binary: Path) -> None:
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        assert links.pairs == (("a", "b"), ("b", "a"))
-        assert set(await server.api.proxies()) == {"a~b", "b~a"}
-        assert links.dialled["a", "b"] != links.dialled["b", "a"]
-        with pytest.raises(UsageError, match="no link"):
-            await links.apply({("a", "c"): Condition("refused")})
-        await links.close()
-        assert await server.api.proxies() == {} and server.wanted == {}
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.runner(run=run_with_links, forward=["toxiproxy_binary"]),
+]
 
-    run_with_links(toxiproxy_binary, scenario)
+
+async def test_one_proxy_per_ordered_pair(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
+) -> None:
+    assert links.pairs == (("a", "b"), ("b", "a"))
+    assert set(await server.api.proxies()) == {"a~b", "b~a"}
+    assert links.dialled["a", "b"] != links.dialled["b", "a"]
+    with pytest.raises(UsageError, match="no link"):
+        await links.apply({("a", "c"): Condition("refused")})
+    await links.close()
+    assert await server.api.proxies() == {} and server.wanted == {}
 
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "open"])
-def test_each_condition_comes_and_goes(toxiproxy_binary: Path, kind: str) -> None:
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        wanted = Condition(kind, latency_ms=30, limit_bytes=4)  # type: ignore[arg-type]
-        await links.apply({PAIR: wanted})
-        assert links.state[PAIR] == wanted and links.affected == {PAIR: wanted}
-        assert links.state["b", "a"] == OPEN
-        proxy = await server.api.proxy(proxy_name(PAIR))
-        assert proxy.enabled is (kind != "refused")
-        assert {t.type for t in proxy.toxics} == {t.type for t in wanted.toxics()}
-        await links.heal()
-        assert links.affected == {} and (await server.api.proxy(proxy_name(PAIR))).toxics == ()
-        async with dialled(links.dialled[PAIR]) as (reader, writer):
-            assert await say(reader, writer, b"hello") == b"hello"
-
-    run_with_links(toxiproxy_binary, scenario)
+async def test_each_condition_comes_and_goes(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path, kind: str
+) -> None:
+    wanted = Condition(kind, latency_ms=30, limit_bytes=4)  # type: ignore[arg-type]
+    await links.apply({PAIR: wanted})
+    assert links.state[PAIR] == wanted and links.affected == {PAIR: wanted}
+    assert links.state["b", "a"] == OPEN
+    proxy = await server.api.proxy(proxy_name(PAIR))
+    assert proxy.enabled is (kind != "refused")
+    assert {t.type for t in proxy.toxics} == {t.type for t in wanted.toxics()}
+    await links.heal()
+    assert links.affected == {} and (await server.api.proxy(proxy_name(PAIR))).toxics == ()
+    async with dialled(links.dialled[PAIR]) as (reader, writer):
+        assert await say(reader, writer, b"hello") == b"hello"
 
 
 @pytest.mark.parametrize(("kind", "carries"), [("stalled", True), ("black_hole", False)])
-def test_the_condition_decides_whether_data_sent_during_a_fault_arrives(
-    toxiproxy_binary: Path, kind: str, carries: bool
+async def test_the_condition_decides_whether_data_sent_during_a_fault_arrives(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path, kind: str, carries: bool
 ) -> None:
     """A stall holds it back and delivers it; a black hole loses it, and its connection."""
-
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        async with dialled(links.dialled[PAIR]) as (reader, writer):
-            assert await say(reader, writer, b"before") == b"before"
-            await links.apply({PAIR: Condition(kind)})  # type: ignore[arg-type]
-            writer.write(b"meanwhile")
-            await writer.drain()
-            await links.heal([PAIR])
-            if carries:
-                async with asyncio.timeout(SOON_S):
-                    assert await reader.readexactly(9) == b"meanwhile"
-            else:
-                assert await rest_of(reader) == b""
-
-    run_with_links(toxiproxy_binary, scenario)
+    async with dialled(links.dialled[PAIR]) as (reader, writer):
+        assert await say(reader, writer, b"before") == b"before"
+        await links.apply({PAIR: Condition(kind)})  # type: ignore[arg-type]
+        writer.write(b"meanwhile")
+        await writer.drain()
+        await links.heal([PAIR])
+        if carries:
+            async with asyncio.timeout(SOON_S):
+                assert await reader.readexactly(9) == b"meanwhile"
+        else:
+            assert await rest_of(reader) == b""
 
 
-def test_the_other_direction_goes_on(toxiproxy_binary: Path) -> None:
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        async with dialled(links.dialled["b", "a"]) as (reader, writer):
-            await links.apply({PAIR: Condition("black_hole")})
-            assert await say(reader, writer, b"hello") == b"hello"
-
-    run_with_links(toxiproxy_binary, scenario)
-
-
-def test_a_client_gets_a_link_of_its_own(toxiproxy_binary: Path) -> None:
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        async with echo() as admin:
-            at = await links.add(("client", "a"), admin)
-            with pytest.raises(UsageError, match="already"):
-                await links.add(("client", "a"), admin)
-            await links.apply({("client", "a"): Condition("refused")})
-            with pytest.raises(ConnectionError):
-                async with dialled(at):
-                    pass
-            await links.heal()
-            async with dialled(at) as (reader, writer):
-                assert await say(reader, writer, b"hello") == b"hello"
-        assert links.pairs == (("a", "b"), ("b", "a"))
-
-    run_with_links(toxiproxy_binary, scenario)
+async def test_the_other_direction_goes_on(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
+) -> None:
+    async with dialled(links.dialled["b", "a"]) as (reader, writer):
+        await links.apply({PAIR: Condition("black_hole")})
+        assert await say(reader, writer, b"hello") == b"hello"
 
 
-def test_from_one_condition_to_another(toxiproxy_binary: Path) -> None:
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        for kind in (*KINDS, *reversed(KINDS)):
-            await links.apply({pair: Condition(kind) for pair in links.pairs})
-        for pair in links.pairs:
-            proxy = await server.api.proxy(proxy_name(pair))
-            assert proxy.enabled and proxy.toxics == ()
-
-    run_with_links(toxiproxy_binary, scenario)
-
-
-def test_a_cancelled_change_leaves_no_link_half_changed(toxiproxy_binary: Path) -> None:
-    """A fault that ends while it lets a host back: what heals the links later finds them so."""
-
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        real = server.api.proxy
-        for steps in range(6):
-            await links.apply({PAIR: Condition("refused")})
-            reached = asyncio.Event()
-
-            async def slowly(name: str, reached: asyncio.Event = reached) -> Proxy:
-                reached.set()
-                return await real(name)
-
-            server.api.proxy = slowly  # type: ignore[method-assign]
-            healing = asyncio.ensure_future(links.heal())
-            await reached.wait()
-            for _ in range(steps):
-                await asyncio.sleep(0)
-            healing.cancel()
-            await asyncio.gather(healing, return_exceptions=True)
-            server.api.proxy = real  # type: ignore[method-assign]
-            await links.heal()
-            assert (await server.api.proxy(proxy_name(PAIR))).enabled, f"after {steps} turns"
-
-    run_with_links(toxiproxy_binary, scenario)
-
-
-def test_a_server_that_hangs_in_the_middle_is_replaced(toxiproxy_binary: Path) -> None:
-    async def scenario(links: ProxyLinks, server: ToxiproxyServer) -> None:
-        await links.apply({("b", "a"): Condition("slow", latency_ms=5)})
-        assert server.pid is not None
-        halt(server.pid)
-        await links.apply({PAIR: Condition("refused"), ("b", "a"): Condition("stalled")})
-        assert server.revivals == 1
-        found = await server.api.proxies()
-        assert not found["a~b"].enabled
-        assert [toxic.type for toxic in found["b~a"].toxics] == ["bandwidth"]
+async def test_a_client_gets_a_link_of_its_own(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
+) -> None:
+    async with echo() as admin:
+        at = await links.add(("client", "a"), admin)
+        with pytest.raises(UsageError, match="already"):
+            await links.add(("client", "a"), admin)
+        await links.apply({("client", "a"): Condition("refused")})
+        with pytest.raises(ConnectionError):
+            async with dialled(at):
+                pass
         await links.heal()
-        async with dialled(links.dialled[PAIR]) as (reader, writer):
+        async with dialled(at) as (reader, writer):
             assert await say(reader, writer, b"hello") == b"hello"
+    assert links.pairs == (("a", "b"), ("b", "a"))
 
-    run_with_links(toxiproxy_binary, scenario)
+
+async def test_from_one_condition_to_another(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
+) -> None:
+    for kind in (*KINDS, *reversed(KINDS)):
+        await links.apply({pair: Condition(kind) for pair in links.pairs})
+    for pair in links.pairs:
+        proxy = await server.api.proxy(proxy_name(pair))
+        assert proxy.enabled and proxy.toxics == ()
+
+
+async def test_a_cancelled_change_leaves_no_link_half_changed(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
+) -> None:
+    """A fault that ends while it lets a host back: what heals the links later finds them so."""
+    real = server.api.proxy
+    for steps in range(6):
+        await links.apply({PAIR: Condition("refused")})
+        reached = asyncio.Event()
+
+        async def slowly(name: str, reached: asyncio.Event = reached) -> Proxy:
+            reached.set()
+            return await real(name)
+
+        server.api.proxy = slowly  # type: ignore[method-assign]
+        healing = asyncio.ensure_future(links.heal())
+        await reached.wait()
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        healing.cancel()
+        await asyncio.gather(healing, return_exceptions=True)
+        server.api.proxy = real  # type: ignore[method-assign]
+        await links.heal()
+        assert (await server.api.proxy(proxy_name(PAIR))).enabled, f"after {steps} turns"
+
+
+async def test_a_server_that_hangs_in_the_middle_is_replaced(
+    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
+) -> None:
+    await links.apply({("b", "a"): Condition("slow", latency_ms=5)})
+    assert server.pid is not None
+    halt(server.pid)
+    await links.apply({PAIR: Condition("refused"), ("b", "a"): Condition("stalled")})
+    assert server.revivals == 1
+    found = await server.api.proxies()
+    assert not found["a~b"].enabled
+    assert [toxic.type for toxic in found["b~a"].toxics] == ["bandwidth"]
+    await links.heal()
+    async with dialled(links.dialled[PAIR]) as (reader, writer):
+        assert await say(reader, writer, b"hello") == b"hello"
 
 
 def test_toxics_under_a_reader_that_stands_still(toxiproxy_binary: Path) -> None:

@@ -35,78 +35,80 @@ async def scenario(scene: Callable[[Relay], Awaitable[None]], delay_s: float = 0
         server.close()
 
 
+def run_with_relay(scene: Callable[[Relay], Awaitable[None]], delay_s: float = 0.0) -> None:
+    asyncio.run(scenario(scene, delay_s))
+
+
 async def dial(relay: Relay) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     host, _, port = relay.address.rpartition(":")
     return await asyncio.open_connection(host, int(port))
 
 
-def test_data_sent_in_a_partition_arrives_after_the_heal() -> None:
-    async def scene(relay: Relay) -> None:
-        reader, writer = await dial(relay)
-        writer.write(b"before")
-        assert await reader.readexactly(6) == b"before"
-        relay.cut()
-        writer.write(b"meanwhile")
-        answer = asyncio.ensure_future(reader.readexactly(9))
-        for _ in range(200):
-            await asyncio.sleep(0)
-        assert not answer.done()
-        assert relay.bytes_carried == 12  # to the target and back, before the partition
-        relay.heal()
-        assert await answer == b"meanwhile"
-        writer.close()
-
-    asyncio.run(scenario(scene))
+@pytest.mark.runner(run=run_with_relay)
+async def test_data_sent_in_a_partition_arrives_after_the_heal(relay: Relay, /) -> None:
+    reader, writer = await dial(relay)
+    writer.write(b"before")
+    assert await reader.readexactly(6) == b"before"
+    relay.cut()
+    writer.write(b"meanwhile")
+    answer = asyncio.ensure_future(reader.readexactly(9))
+    for _ in range(200):
+        await asyncio.sleep(0)
+    assert not answer.done()
+    assert relay.bytes_carried == 12  # to the target and back, before the partition
+    relay.heal()
+    assert await answer == b"meanwhile"
+    writer.close()
 
 
-def test_a_delay_applies_in_both_directions_and_keeps_the_order_and_the_end() -> None:
-    async def scene(relay: Relay) -> None:
-        reader, writer = await dial(relay)
-        loop, sent = asyncio.get_running_loop(), bytes(range(200))
-        began = loop.time()
-        for byte in sent:
-            writer.write(bytes([byte]))
-            await asyncio.sleep(0)
-        writer.write_eof()
-        first = await reader.readexactly(1)
-        assert loop.time() - began > 0.099
-        assert first + await reader.read() == sent
-        writer.close()
-
-    asyncio.run(scenario(scene, delay_s=0.05))
-
-
-def test_a_connection_in_a_partition_is_accepted_and_silent_until_the_heal() -> None:
-    async def scene(relay: Relay) -> None:
-        relay.cut()
-        reader, writer = await dial(relay)
-        writer.write(b"hello")
-        answer = asyncio.ensure_future(reader.readexactly(5))
-        for _ in range(200):
-            await asyncio.sleep(0)
-        assert not answer.done()
-        relay.heal()
-        assert await answer == b"hello"
-        writer.close()
-
-    asyncio.run(scenario(scene))
+@pytest.mark.runner(run=run_with_relay, delay_s=0.05)
+async def test_a_delay_applies_in_both_directions_and_keeps_the_order_and_the_end(
+    relay: Relay, /
+) -> None:
+    reader, writer = await dial(relay)
+    loop, sent = asyncio.get_running_loop(), bytes(range(200))
+    began = loop.time()
+    for byte in sent:
+        writer.write(bytes([byte]))
+        await asyncio.sleep(0)
+    writer.write_eof()
+    first = await reader.readexactly(1)
+    assert loop.time() - began > 0.099
+    assert first + await reader.read() == sent
+    writer.close()
 
 
-def test_an_end_is_carried_too_and_a_target_that_is_not_there_ends_the_connection() -> None:
-    async def scene(relay: Relay) -> None:
-        reader, writer = await dial(relay)
-        writer.write(b"x")
-        writer.write_eof()
-        assert await reader.read() == b"x"
-        writer.close()
-        nowhere = Relay("127.0.0.1:1")
-        await nowhere.start()
-        reader, writer = await dial(nowhere)
-        assert await reader.read() == b""
-        writer.close()
-        await nowhere.close()
+@pytest.mark.runner(run=run_with_relay)
+async def test_a_connection_in_a_partition_is_accepted_and_silent_until_the_heal(
+    relay: Relay, /
+) -> None:
+    relay.cut()
+    reader, writer = await dial(relay)
+    writer.write(b"hello")
+    answer = asyncio.ensure_future(reader.readexactly(5))
+    for _ in range(200):
+        await asyncio.sleep(0)
+    assert not answer.done()
+    relay.heal()
+    assert await answer == b"hello"
+    writer.close()
 
-    asyncio.run(scenario(scene))
+
+@pytest.mark.runner(run=run_with_relay)
+async def test_an_end_is_carried_too_and_a_target_that_is_not_there_ends_the_connection(
+    relay: Relay, /
+) -> None:
+    reader, writer = await dial(relay)
+    writer.write(b"x")
+    writer.write_eof()
+    assert await reader.read() == b"x"
+    writer.close()
+    nowhere = Relay("127.0.0.1:1")
+    await nowhere.start()
+    reader, writer = await dial(nowhere)
+    assert await reader.read() == b""
+    writer.close()
+    await nowhere.close()
 
 
 def test_data_for_a_closed_connection_is_dropped_quietly_on_uvloop() -> None:
