@@ -381,7 +381,7 @@ def test_a_task_and_its_result_can_be_large(site: Site) -> None:
     assert result.get(WAIT_S) == text + "y"
 
 
-def test_priorities_and_exchanges(site: Site) -> None:
+def test_a_topic_exchange_routes_by_key_and_delivers_by_priority(site: Site) -> None:
     exchange = kombu.Exchange("news", "topic")
     with kombu.Connection(site.url) as consuming, kombu.Connection(site.url) as producing:
         queue = kombu.Queue("sport", exchange, "sport.*")(consuming.default_channel)

@@ -107,7 +107,7 @@ def test_ctrl_c_ends_everything_and_writes_what_was_seen(tmp_path: Path) -> None
     assert str(tmp_path) not in group.stdout, "a process was left running"
 
 
-def test_a_matrix_that_is_told_to_end_ends_its_runs_and_writes_what_they_saw(
+def test_an_interrupted_matrix_ends_its_runs_and_writes_their_results(
     tmp_path: Path,
 ) -> None:
     command = [sys.executable, "-m", "quorate", "chaos", "suite", "--workloads", "crdts,sets"]

@@ -139,7 +139,7 @@ async def the_hosts_die(reader, cluster):
 
 
 @pytest.mark.runner(run=asyncio.run)
-async def test_a_night_at_the_page(tmp_path):
+async def test_the_dashboard_shows_faults_and_carries_out_confirmed_actions(tmp_path):
     program = chromium()
     async with window(program) as tabs, shop(tmp_path) as cluster:
         reader = Reader(await tabs.new_page())

@@ -190,7 +190,7 @@ async def charts_and_events(reader, cluster, expect):
 
 
 @pytest.mark.runner(run=asyncio.run)
-async def test_runs_charts_and_events(tmp_path):
+async def test_the_dashboard_shows_runs_charts_and_events(tmp_path):
     from playwright.async_api import expect
 
     program = chromium()

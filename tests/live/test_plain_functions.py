@@ -71,7 +71,7 @@ async def host_in(folder, *handler, **options):
             await asyncio.gather(*workers, return_exceptions=True)
 
 
-def test_steps(tmp_path):
+def test_plain_functions_run_as_steps_with_request_ids_and_timeouts(tmp_path):
     async def main():
         async with host_in(tmp_path) as host:
             agent = host.agents.get(Exporter, "one")

@@ -36,7 +36,7 @@ def start(what: str, folder: Path) -> subprocess.Popen[str]:
     )
 
 
-def test_a_program_that_is_told_to_stop_ends_whatever_goes_on_in_it(tmp_path: Path) -> None:
+def test_sigterm_ends_a_program_whatever_is_still_running(tmp_path: Path) -> None:
     programs = {what: start(what, tmp_path) for what in CLEANED_UP}
     try:
         for program in programs.values():

@@ -95,7 +95,7 @@ async def test_the_command_and_the_events(tmp_path, capsys):
 
 
 @pytest.mark.runner(run=asyncio.run)
-async def test_the_page(tmp_path):
+async def test_the_runs_page_lists_cancels_and_retries_runs(tmp_path):
     from playwright.async_api import expect
 
     program, odd = chromium(), "<i>report</i>/50% #1"

@@ -21,7 +21,7 @@ def client(hosts: ThreeHosts) -> quorate.Client:
 
 
 @scenario
-async def test_the_session(three_hosts: ThreeHosts) -> None:
+async def test_a_session_meets_its_contracts_through_clients(three_hosts: ThreeHosts) -> None:
     async with client(three_hosts) as first, client(three_hosts) as second:
         await contracts.session_agrees_with_a_list(first, 0, 30, timeout=120)
         await contracts.a_runner_remembers(first, second)

@@ -63,7 +63,9 @@ def test_every_command_is_there_with_its_options(page: str, title: str, parser: 
     ],
     ids=["workloads", "faults", "models", "subjects", "questions", "systems"],
 )
-def test_what_can_be_named_is_there(page: str, title: str, there: Iterable[str]) -> None:
+def test_a_table_of_choices_lists_exactly_those_that_exist(
+    page: str, title: str, there: Iterable[str]
+) -> None:
     cells = re.findall(r"^\| (`.+?`) \|", section(page, title), flags=re.MULTILINE)
     assert sorted(re.findall(r"`([^`]+)`", " ".join(cells))) == sorted(there)
 

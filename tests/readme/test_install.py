@@ -66,7 +66,7 @@ def names_in(wheel: Path) -> list[str]:
         return sorted(archive.namelist())
 
 
-def test_what_is_built_runs_the_first_program_in_an_empty_environment(tmp_path, monkeypatch):
+def test_the_built_package_runs_the_first_program_in_an_empty_environment(tmp_path, monkeypatch):
     """Use the wheel built from the source archive, which must equal the one from the checkout."""
     monkeypatch.delenv("PYTHONPATH", raising=False)
     wheel = build(ROOT, tmp_path / "wheel", "wheel")

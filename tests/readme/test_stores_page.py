@@ -39,7 +39,7 @@ def test_every_level_of_the_api_has_its_promises_and_every_promise_its_tests() -
 
 
 @pytest.mark.parametrize("test_id", CHECKED)
-def test_a_promise_names_a_test_that_is_there(test_id: str) -> None:
+def test_each_guarantee_names_an_existing_test(test_id: str) -> None:
     path, _, function = test_id.partition("::")
     tree = ast.parse((ROOT / "tests" / path).read_text(encoding="utf-8"))
     definitions = (ast.FunctionDef, ast.AsyncFunctionDef)

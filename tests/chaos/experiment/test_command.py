@@ -61,7 +61,9 @@ def test_an_impossible_expectation_fails_with_its_reason(capsys: Output) -> None
 
 
 @pytest.mark.parametrize(("more", "seed"), [([], 5), (["--seed", "1"], 1)])
-def test_json_and_seed(more: list[str], seed: int, capsys: Output) -> None:
+def test_json_output_has_the_verdicts_and_the_seed(
+    more: list[str], seed: int, capsys: Output
+) -> None:
     Path("mine.toml").write_text(IMPOSSIBLE)
     assert main(["run", "mine.toml", "--virtual", "--json", "--no-report", *more]) == 1
     body = json.loads(capsys.readouterr().out)

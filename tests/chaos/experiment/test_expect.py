@@ -100,7 +100,9 @@ def decided(
         ("99% of writes take less than 1 s", None, {"b": (2, 2.4)}, "broken: 296 of 300"),
     ],
 )
-def test_outages_and_latency(text: str, fault: Any, failing: Failing, wanted: str) -> None:
+def test_outage_and_latency_expectations_get_the_right_verdict(
+    text: str, fault: Any, failing: Failing, wanted: str
+) -> None:
     assert decided(text, fault, failing).startswith(wanted)
 
 

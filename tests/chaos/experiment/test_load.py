@@ -97,7 +97,7 @@ def test_a_file_is_read_as_written(tmp_path: Path) -> None:
         ("at 1 s  heal", {"kind": "heal"}),
     ],
 )
-def test_actions(text: str, fields: dict[str, Any]) -> None:
+def test_an_action_is_parsed_into_its_fields(text: str, fields: dict[str, Any]) -> None:
     action = parse_action(text, list("abcde"))
     if "groups" in fields:
         fields = {**fields, "groups": tuple(map(tuple, fields["groups"]))}

@@ -46,7 +46,7 @@ def run_with_child(
     return events
 
 
-def test_ready_and_answers(tmp_path: Path) -> None:
+def test_a_child_reports_ready_and_answers_requests_until_it_stops(tmp_path: Path) -> None:
     async def scenario(process: Child, events: Lines) -> None:
         assert (await process.wait_ready(300))["pid"] == process.pid
         assert (await process.call("anything"))["do"] == "anything"
@@ -80,7 +80,9 @@ def test_a_death_in_the_middle_of_a_line_fails_pending_commands(tmp_path: Path) 
 
 
 @pytest.mark.runner(run=run_with_child, forward=["tmp_path"])
-async def test_pause_and_resume(process: Child, events: Lines, /, tmp_path: Path) -> None:
+async def test_a_paused_child_answers_only_after_it_is_resumed(
+    process: Child, events: Lines, /, tmp_path: Path
+) -> None:
     await process.wait_ready(300)
     process.pause()
     with pytest.raises(ChildFailed):

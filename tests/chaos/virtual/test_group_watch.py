@@ -104,7 +104,7 @@ def test_a_term_and_a_vote_forgotten_in_a_restart() -> None:
     assert "forgot its vote for b" in seen.findings[0] and "forgot term 5" in seen.findings[1]
 
 
-def test_a_flood() -> None:
+def test_a_flood_of_messages_on_a_link_is_reported() -> None:
     seen = watch()
     seen.count(("a", "b"), MESSAGES_PER_S_MAX, 1.0)
     assert seen.findings == []

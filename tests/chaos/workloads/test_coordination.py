@@ -13,7 +13,9 @@ from tests.chaos.workloads.written import Pen
     ("used", "took_s", "word"),
     [(30, 1.9, "held"), (31, 1.9, "broken"), (31, 2.1, "unknown"), (0, 0, "unknown")],
 )
-def test_a_second_take(used: int, took_s: float, word: str) -> None:
+def test_the_verdict_on_a_second_take_depends_on_its_usage_and_duration(
+    used: int, took_s: float, word: str
+) -> None:
     pen = Pen()
     pen.ok("a", "take", "tight", 30, 30)
     pen.begin("b", "take", "tight", 40)

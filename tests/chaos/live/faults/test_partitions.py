@@ -19,7 +19,7 @@ def hears(hosts: str, pairs: list[Pair]) -> dict[str, set[str]]:
 
 @pytest.mark.parametrize("hosts", SIZES)
 @pytest.mark.parametrize("seed", range(5))
-def test_shapes(hosts: str, seed: int) -> None:
+def test_each_partition_shape_lets_the_right_hosts_hear_each_other(hosts: str, seed: int) -> None:
     rng, majority = Random(seed), len(hosts) // 2 + 1
     halves = hears(hosts, partitions.halves(hosts, rng))
     assert len({frozenset(group) for group in halves.values()}) == 2

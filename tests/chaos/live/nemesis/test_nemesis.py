@@ -74,7 +74,7 @@ def test_a_pause_begins_last_and_ends_first() -> None:
         assert told[0] == ("begin", "isolate") and told[2] == ("end", "pause")
 
 
-def test_nothing_is_nothing() -> None:
+def test_the_nemesis_none_injects_no_fault() -> None:
     cluster = FakeCluster()
     assert ran("none", cluster) == [] and cluster.as_new
     assert reasons_against(plan_of("none"), []) == []
@@ -119,7 +119,7 @@ def test_a_fault_that_was_never_ended() -> None:
     ]
 
 
-def test_a_cluster_too_small() -> None:
+def test_a_plan_is_refused_if_the_cluster_is_too_small() -> None:
     with pytest.raises(UsageError, match="at least 3"):
         Nemesis(FakeCluster("ab"), plan_of("bridge"), Random(1), print)
 

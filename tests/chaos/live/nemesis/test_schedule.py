@@ -40,12 +40,12 @@ def test_names_needs_and_nothing() -> None:
 
 
 @pytest.mark.parametrize("name", ["", ",", "kil", "kill+", "kill,halvs"])
-def test_bad_names(name: str) -> None:
+def test_an_invalid_nemesis_name_is_refused(name: str) -> None:
     with pytest.raises(UsageError):
         plan_of(name)
 
 
-def test_a_cluster_too_small() -> None:
+def test_a_plan_is_refused_if_the_cluster_is_too_small() -> None:
     check_plan(plan_of("bridge"), "abc")
     with pytest.raises(UsageError, match="at least 3"):
         check_plan(plan_of("kill,bridge"), "ab")

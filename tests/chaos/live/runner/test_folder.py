@@ -66,5 +66,5 @@ def test_a_process_with_an_unknown_operation_gets_a_new_number_in_edn() -> None:
     assert ':value ["x" nil]' in lines[3]
 
 
-def test_values_as_edn() -> None:
+def test_nested_values_are_encoded_as_edn() -> None:
     assert edn({"a": [1, True, None, 2.5, "x\ny"]}) == '{"a" [1 true nil 2.5 "x\\ny"]}'

@@ -59,7 +59,7 @@ def test_the_table_has_every_cell_and_says_what_failed_and_how_to_repeat_it(
 
 
 @pytest.mark.parametrize("jobs", [0, -1, 65])
-def test_so_many_jobs_cannot_be(tmp_path: Path, jobs: int) -> None:
+def test_an_invalid_number_of_jobs_is_refused(tmp_path: Path, jobs: int) -> None:
     with pytest.raises(UsageError, match="jobs"):
         Suite([], pretend, page=tmp_path / "page", command="", jobs=jobs)
 

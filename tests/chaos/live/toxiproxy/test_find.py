@@ -37,7 +37,7 @@ def bare(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("QUORATE_CACHE", str(tmp_path / "cache"))
 
 
-def test_nowhere() -> None:
+def test_find_server_returns_none_if_toxiproxy_is_not_installed() -> None:
     assert find_server() is None
 
 
