@@ -325,8 +325,7 @@ class ReplicaParts:
         if own is not None:
             self.hooks.on_durable(own)
             self.plan_pump()
-        if moved:
-            self.hooks.on_applied()
+        self.hooks.on_applied()
         self.flusher.plan()
 
     def plan_pump(self) -> None:

@@ -14,7 +14,7 @@ class ReplicaHooks:
         """This host's updates up to `seq` are on its disk."""
 
     def on_applied(self) -> None:
-        """More updates of some actor are on this host's disk."""
+        """More updates, or states merged from other hosts, are on this host's disk."""
 
     def on_held(self, peer: str, upto: int) -> None:
         """The peer has this host's updates up to `upto` on disk, as far as it owns their keys."""

@@ -124,6 +124,8 @@ class UpdateReceiver:
         self.knowledge.newest_epoch = max(self.knowledge.newest_epoch, int(parts.get("e", 0)))
         own = {actor: vector.get(actor, 0) for actor in self.identity.own}
         self.outgoing.on_hello(peer, own, held)
+        # The acknowledgement may have been lost with the previous connection.
+        self.hooks.on_held(peer, own.get(self.identity.actor, 0))
         if not parts["r"]:
             self.announcements.greet(peer, reply=True)
         self.plan_pump()
@@ -239,6 +241,7 @@ class UpdateReceiver:
             known.acked[actor] = parts["s"]
             known.parts = vector_from(parts.get("p", {}))
             outgoing.rewind(known)
+            self.hooks.on_held(peer, known.acked.get(self.identity.actor, 0))
             self.plan_pump()
 
     def _on_gap(self, peer: str, parts: dict[str, Any]) -> None:

@@ -101,6 +101,7 @@ class StoreContext(ReplicaHooks):
         self.silence = OwnerTimeouts(
             group, context.rtt_s, self.notification.notify, self._disk_has_stalled
         )
+        self._ack_waiters = 0
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
         self.keyring = Keyring(
             context.cluster,
@@ -194,6 +195,14 @@ class StoreContext(ReplicaHooks):
             raise Stopped("the host is stopped or stopping")
         if self.group.is_removed():  # no member would receive its updates
             raise ending_error(Ending.REMOVED_UNSENT)
+
+    async def wait_for_ack(self, until: float) -> None:
+        """Wait for a peer's acknowledgement, any other notification, or the deadline."""
+        self._ack_waiters += 1
+        try:
+            await self.notification.wait(until)
+        finally:
+            self._ack_waiters -= 1
 
     def future(self) -> asyncio.Future[Any]:
         """Create a future on the host's event loop."""
@@ -324,6 +333,8 @@ class StoreContext(ReplicaHooks):
 
     def on_held(self, peer: str, upto: int) -> None:
         self.held.on_held(upto)
+        if self._ack_waiters:  # acknowledgements are frequent, and concern no other waiter
+            self.notification.notify()
 
     def on_fresh(self) -> None:
         self.notification.notify()

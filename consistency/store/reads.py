@@ -28,6 +28,7 @@ from quorate.core.errors import NotCommitted, StaleReplica, Unavailable, UsageEr
 MAX_WAIT_S = 0.03
 """How long a session waits for its own host before it asks another one."""
 CHECK_AGAIN_S = 0.05
+"""The pause before other owners are asked again. They do not report that they have caught up."""
 ATTEMPT_S = 2.0
 NO_PAST = Past({})
 SESSION_ONLY = {"level", "session"}
@@ -254,13 +255,7 @@ class Reads:
 
     async def synced(self, key: str, until: float) -> bool:
         """Wait until the key's local state is on disk. Return False at the deadline."""
-        core, plane = self._core, self._plane
-        while not core.synced(key):
-            now = plane.clock.monotonic()
-            if now >= until:
-                return False
-            await plane.notification.wait(min(until, now + CHECK_AGAIN_S))
-        return True
+        return await self._plane.notification.until(lambda: self._core.synced(key), until)
 
     def _stale(self, key: str) -> StaleReplica:
         return StaleReplica(

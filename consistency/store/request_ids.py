@@ -30,7 +30,6 @@ from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_R
 STORE: Final = TOGETHER + "requests."
 """The name prefix of the ID stores. There is one such store for each replica count."""
 KEPT_MS: Final = 3600 * 1000
-CHECK_AGAIN_S: Final = 0.05
 SWEEP_S: Final = 600.0
 STEP_S: Final = 0.1
 STEP_KEYS: Final = 500
@@ -155,9 +154,7 @@ class RequestIds:
                     holders = plane.replica.holders(core.name, key, version.seq)
                 if len(holders) >= wanted.wait_for:
                     return tuple(dict.fromkeys(filter(None, holders)))
-            await plane.notification.wait(
-                min(wanted.until, plane.clock.monotonic() + CHECK_AGAIN_S)
-            )
+            await plane.wait_for_ack(wanted.until)
             plane.check()
         raise OutcomeUnknown(
             f"{core.what(key)}: host {maker!r} has already made the update with this request ID, "

@@ -37,9 +37,8 @@ REPLICAS_MAX_HOSTS = 64
 SIBLINGS_LIMIT_VALUES = 4096
 ASK_S = 5.0
 PROVISIONAL_AFTER_S = 1.0
-DEFINITION_WAIT_S = 1.0
-DEFINITION_POLL_S = 0.01
 """Seconds that a call first waits for the group to confirm a store's definition or the ring."""
+DEFINITION_WAIT_S = 1.0
 
 
 class HostStores:
@@ -300,7 +299,7 @@ class HostStores:
         while name not in plane.catalog.agreed and plane.catalog.peek(name) is None:
             if not plane.left(until):
                 return
-            await plane.notification.wait(plane.clock.monotonic() + DEFINITION_POLL_S)
+            await plane.notification.wait(until)
             plane.check()
 
     def _asked_for(self, name: Any) -> StoreComponents:

@@ -358,6 +358,7 @@ class Group:
     def on_snapshot_installed(self) -> None:
         self.submitter.on_snapshot_installed()
         self.subscriptions.on_snapshot_installed()
+        self.versions.switched.notify()
 
     def on_folders(self, folders: set[str]) -> None:
         """Record the current data folders of the members."""
@@ -399,6 +400,7 @@ class Group:
         self.deadlines.stop()
         self.timers.stop()
         self.subscriptions.stop()
+        self.versions.switched.stop()
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -340,17 +340,18 @@ class HostLargeValues(LargeValueTransfer):
             NotCommitted: A member has not reported that it supports them.
         """
         versions, left = self._group.versions, self.countdown(left_s)
-        while not versions.may_use(LARGE_VERSION):
-            await self._group.read_point("linearizable", left())
-            if versions.may_use(LARGE_VERSION):
-                return
-            if (remedy := versions.why_not(LARGE_VERSION)) or left() <= 2 * AGAIN_S:
-                why = remedy or "the upgrade is about to finish"
-                raise NotCommitted(
-                    "a value of more than 1 MiB needs a release that supports it on every member: "
-                    f"{why}, and repeat the call. Nothing was changed"
-                )
-            await asyncio.sleep(AGAIN_S)
+        if versions.may_use(LARGE_VERSION):
+            return
+        await self._group.read_point("linearizable", left())
+        if not versions.why_not(LARGE_VERSION):
+            # It ends early, so that a client gets the refusal before its own deadline.
+            await versions.wait_for_switch(LARGE_VERSION, left() - 2 * AGAIN_S)
+        if not versions.may_use(LARGE_VERSION):
+            why = versions.why_not(LARGE_VERSION) or "the upgrade is about to finish"
+            raise NotCommitted(
+                "a value of more than 1 MiB needs a release that supports it on every member: "
+                f"{why}, and repeat the call. Nothing was changed"
+            )
 
 
 async def _operand(operator: str, encoded: bytes) -> bytes:

@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol
 from quorate.core import codec
 from quorate.core.clock import Clock
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
+from quorate.core.group.signal import AppliedSignal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
@@ -33,7 +34,6 @@ POSTPONED_KEY: Final = "postponed"
 """Holds [the version that was postponed, the limit], so that the decision outlasts its member."""
 FINALIZED_KEY: Final = "finalized"
 """Holds the command version up to which an operator has overridden the limits."""
-POLL_S: Final = 0.05
 STORE_RETRY_S, STORE_TIMEOUT_S = 0.5, 5.0
 
 
@@ -62,6 +62,7 @@ class CommandVersions:
         about: Returns the latest handshake fields of a peer.
         rejected: The hosts whose release cannot apply this group's log, each with the reason.
         on_rejected: Called when a host is added to `rejected`.
+        switched: Notified when this host learns of a switch, and when it stops.
     """
 
     def __init__(self, group: VersionedGroup) -> None:
@@ -72,6 +73,7 @@ class CommandVersions:
         self.about: Callable[[str], PeerMetadata] = lambda peer: {}
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
+        self.switched = AppliedSignal(asyncio.Future)
 
     # --- what the members announce ----------------------------------------------------------------
 
@@ -175,15 +177,21 @@ class CommandVersions:
                 f"upgrade {', '.join(lacking)}, and repeat the call. Nothing was changed"
             )
         await self._store(FINALIZED_KEY, version, max(0.0, until - group.clock.monotonic()))
-        while machine.command_version < version:  # the leader's next tick switches
-            if group.clock.monotonic() >= until:
-                raise OutcomeUnknown(
-                    f"the decision is stored, but the switch to command version {version} was not "
-                    "confirmed in time. It follows once the leader has heard from every member"
-                )
-            await asyncio.sleep(POLL_S)
-            group.check_running()
+        if not await self.wait_for_switch(version, until - group.clock.monotonic()):
+            raise OutcomeUnknown(
+                f"the decision is stored, but the switch to command version {version} was not "
+                "confirmed in time. It follows once the leader has heard from every member"
+            )
         return machine.command_version
+
+    async def wait_for_switch(self, version: int, timeout_s: float) -> bool:
+        """Return whether the leader switches to `version` in time. Raises `Stopped`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self._group.machine.command_version < version:
+                    self._group.check_running()
+                    await self.switched.wait()
+        return self._group.machine.command_version >= version
 
     # --- this host's batches ----------------------------------------------------------------------
 

@@ -45,6 +45,7 @@ SHUTDOWN_S = 1.0
 LINGER_S = 0.25
 """A draining server waits this long for one more request on the connections that are idle."""
 DRAIN_POLL_S = 0.01
+"""A drain polls, because a transport does not report that its write buffer has become empty."""
 KEEPALIVE_S = 75.0
 HEADER_BYTES_MAX = 16 << 10
 

@@ -79,7 +79,7 @@ class Jobs:
         self._gathered: dict[str, Any] | None = None
         self.turn = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
-        self.old_workers = OldWorkers(group, self.workers)
+        self.old_workers = OldWorkers(group, self.workers, self._waits)
 
     # --- the two ways to write --------------------------------------------------------------------
 

@@ -16,17 +16,18 @@ from quorate.core.machine.jobs.job_commands import CONFIRM_NONE, Take
 from quorate.core.machine.large_values import is_reference
 from quorate.core.tasks import shield
 from quorate.hosts.queues.reports import Shown
+from quorate.hosts.queues.waits import Waits
 from quorate.hosts.queues.workers import Workers
 
-POLL_S: Final = 0.25
-"""How often the local state is searched while only large jobs are ready."""
+RETRY_S: Final = 0.25
+"""The backoff after a take has failed, for example because another worker was first."""
 
 
 class OldWorkers:
     """Serves the takes of the old workers that are connected to one host."""
 
-    def __init__(self, group: Group, workers: Workers) -> None:
-        self._group, self._workers = group, workers
+    def __init__(self, group: Group, workers: Workers, waits: Waits) -> None:
+        self._group, self._workers, self._waits = group, workers, waits
         self._searches = WeakValueDictionary[tuple[str, int], asyncio.Lock]()
         """One search at a time for each queue and stage, because all would find the same job."""
 
@@ -56,6 +57,9 @@ class OldWorkers:
                 is_blocked = True
             if not is_blocked:
                 return None
-            if named and not group.stalled and (job := await self._workers.take_now(queue, named)):
+            if named is None or group.stalled:
+                await self._waits.change_of(queue)
+            elif job := await self._workers.take_now(queue, named):
                 return job
-            await asyncio.sleep(POLL_S)
+            else:
+                await asyncio.sleep(RETRY_S)

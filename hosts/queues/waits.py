@@ -29,6 +29,8 @@ DELIVERIES_KEPT_MAX: Final = 4096
 """For how many waiters a host remembers the last offer that it delivered."""
 NEXT_WAITERS: Final = 8
 """The hosts of this many waiters at the front of a list ask to hear of each commit at once."""
+ANY_CHANGE: Final = ""
+"""Stands for the job's ID in a wait for any change of a queue. No job has this ID."""
 
 
 class JobService(Protocol):
@@ -80,6 +82,10 @@ class Waits:
             if not waiting and self._ends.get(key) is waiting:
                 del self._ends[key]
             raise
+
+    async def change_of(self, queue: str) -> None:
+        """Wait until a queue may have changed, or the host stalls, recovers or stops."""
+        await self.end_of(queue, ANY_CHANGE)
 
     def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[Turn]:
         """Return a future for the next `Turn` of `waiter`. Raises `Stopped`."""
@@ -175,7 +181,7 @@ class Waits:
     def on_changed(self, changed: Mapping[str, Iterable[str]]) -> None:
         """Wake the callers for these queues, each with the IDs of the jobs that have ended."""
         for queue, ended in changed.items():
-            for id_ in ended:
+            for id_ in (*ended, ANY_CHANGE):
                 for waiter in self._ends.pop((queue, id_), ()):
                     if not waiter.done():
                         waiter.set_result(None)

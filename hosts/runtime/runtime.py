@@ -350,6 +350,7 @@ class Runtime(Hooks):
         if machine.log_version != self._log_version:
             self._log_version = machine.log_version
             self.reporter.on_switched(machine.log_version)
+            self.group.versions.switched.notify()
         effects = machine.effects
         if changes := effects.lease_changes:
             self.keeper.on_applied(changes)

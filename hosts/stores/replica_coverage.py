@@ -15,6 +15,7 @@ from quorate.consistency.ring.placement import PARTITIONS
 from quorate.hosts.runtime.runtime import Runtime
 
 POLL_S: Final = 0.02
+"""The wait samples the progress of other hosts, because it must also notice that there is none."""
 IDLE_MAX_S: Final = 2.0
 """The wait for copies ends after this long without progress."""
 STORES_SHOWN: Final = 5

@@ -23,6 +23,7 @@ from quorate.hosts.testing.cluster_programs import HostPrograms
 
 HOSTS_MAX = 9
 LEADER_POLL_S = 0.01
+"""The wait for a leader polls, because callers may add to `hosts` meanwhile without notice."""
 
 
 class Cluster:

@@ -6,7 +6,7 @@ Invariant: an entry leaves the records only when another owner of the agent's st
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
@@ -20,8 +20,6 @@ from quorate.hosts.agents.state.markers import (
     encode_redo,
 )
 from quorate.hosts.agents.state.progress import ClosedRedo, Progress
-
-RECHECK_S: Final = 0.05
 
 
 class RedoPlan(NamedTuple):
@@ -62,14 +60,13 @@ async def plan_redo(
             f"{REDO_BYTES_MAX} bytes at other levels, including CRDT updates"
         )
     while (plan := _plan(progress, entry)) is None:
-        now = plane.clock.monotonic()
-        if now >= until:
+        if not plane.left(until):
             raise Overloaded(
                 f"agent {keys.agent!r}: the other replicas have not acknowledged its "
                 "earlier turns; the turn was rolled back",
                 retry_after=FULL_RETRY_AFTER_S,
             )
-        await plane.notification.wait(min(until, now + RECHECK_S))
+        await plane.wait_for_ack(until)
         plane.check()
     return plan
 
