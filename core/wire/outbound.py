@@ -42,6 +42,16 @@ Target = tuple[int, str, int]
 """(address family, numeric host, port)"""
 
 
+async def look_up(loop: asyncio.AbstractEventLoop, host: str, port: int) -> list[Any]:
+    """Return the rows of `getaddrinfo` for a TCP address, also while the interpreter exits."""
+    try:
+        return await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except RuntimeError:
+        # Thread pools refuse work once the main thread has ended, and a new thread may fail too.
+        # Other threads and exit handlers still need their connections, so block the loop instead.
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+
 class Resolver:
     """Resolves host names, one lookup at a time."""
 
@@ -55,7 +65,7 @@ class Resolver:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
             return [(family, host, port)]
         if self._asked is None or self._asked[0] != host or self._asked[1].done():
-            question = self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            question = look_up(self._loop, host, port)
             future = asyncio.ensure_future(question, loop=self._loop)
             future.add_done_callback(lambda done: done.cancelled() or done.exception())
             self._asked = (host, future)

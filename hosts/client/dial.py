@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 import aiohttp
+from aiohttp.abc import ResolveResult
 
 from quorate.core import platform, typed
 from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
@@ -31,7 +32,7 @@ from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
-from quorate.core.wire.outbound import prepare
+from quorate.core.wire.outbound import look_up, prepare
 from quorate.hosts.client import frames
 from quorate.hosts.client.rejected_hosts import RejectedHosts
 from quorate.hosts.client.values import pack, unpack
@@ -319,14 +320,13 @@ class Dialler:
 
     async def _resolved(self, failed: dict[Address, Exception]) -> list[Address]:
         found: list[Address] = []
-        resolve = asyncio.get_running_loop().getaddrinfo
         for address in self._addresses:
             if not address.many:
                 found.append(address)
                 continue
             try:
                 async with asyncio.timeout(self.silence_s):
-                    rows = await resolve(address.name, address.port, type=socket.SOCK_STREAM)
+                    rows = await look_up(asyncio.get_running_loop(), address.name, address.port)
                 found += [address._replace(ip=str(row[4][0])) for row in rows]
             except (OSError, UnicodeError) as error:
                 failed[address] = error
@@ -334,7 +334,9 @@ class Dialler:
 
     async def _greeted(self, address: Address, revision: int) -> Connection:
         if self._http is None:
-            connector = aiohttp.TCPConnector(use_dns_cache=False, socket_factory=_socket)
+            connector = aiohttp.TCPConnector(
+                resolver=_Resolver(), use_dns_cache=False, socket_factory=_socket
+            )
             self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
         ws = await self._http.ws_connect(
             f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
@@ -378,6 +380,21 @@ class Dialler:
             await self._last.close()
         if self._http is not None:
             await self._http.close()
+
+
+class _Resolver(aiohttp.ThreadedResolver):
+    """Also resolves names while the interpreter exits; see `look_up`."""
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        with suppress(RuntimeError):
+            return await super().resolve(host, port, family)
+        rows = await look_up(asyncio.get_running_loop(), host, port)
+        return [
+            ResolveResult(hostname=host, host=ip, port=port, family=ip_family, proto=proto, flags=0)
+            for ip_family, _, proto, _, (ip, *_) in rows
+        ]
 
 
 def _socket(found: tuple[Any, ...]) -> socket.socket:
