@@ -8,6 +8,7 @@ from typing import Any
 from quorate.consistency.events.event import STRONG, Event, decoded
 from quorate.consistency.events.port import EventReceipt
 from quorate.consistency.replica.local_writes import Update
+from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
@@ -18,36 +19,38 @@ from quorate.core.errors import Unreadable
 from quorate.core.group.group import Group
 
 
-class StorePort:
-    """Adapts a store and its keyspace to `LogPort`."""
+class BasePort:
+    """The part of `LogPort` that the logs of stores and of agents share."""
 
-    def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:
-        self._store = store
-        self._plain = plain
-        self._core = core
-        self._plane = core.plane
-
-    @property
-    def host(self) -> str:
-        return self._plane.host_id
+    def __init__(self, plane: StoreContext, store: str, group: Group) -> None:
+        self._plane = plane
+        self.host, self.store, self.group = plane.host_id, store, group
 
     @property
     def actor(self) -> int:
         return self._plane.replica.actor
-
-    @property
-    def store(self) -> str:
-        return self._store.name
-
-    @property
-    def group(self) -> Group:
-        return self._plane.group
 
     async def wait_for_actor(self, timeout: float | None) -> None:
         await wait_for_actor(self._plane, self._plane.until(timeout))
 
     def stamp(self, floor: int) -> int:
         return self._plane.replica.hlc.now(floor)
+
+    def on_problem(self, text: str) -> None:
+        self._plane.on_problem(text)
+
+    def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
+        return self._plane.listen(self.store, prefix, listener)
+
+
+class StorePort(BasePort):
+    """Adapts a store and its keyspace to `LogPort`."""
+
+    def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:
+        super().__init__(core.plane, store.name, core.plane.group)
+        self._store = store
+        self._plain = plain
+        self._core = core
 
     def is_whole(self) -> bool:
         return self._core.whole
@@ -111,9 +114,3 @@ class StorePort:
         known = check_session(session, f"log {event.log!r}")
         if known is not None and event.strand == STRONG:
             known.saw({}, self._plane.strong.applied_index, event.stamp)
-
-    def on_problem(self, text: str) -> None:
-        self._plane.on_problem(text)
-
-    def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
-        return self._plane.listen(self._store.name, prefix, listener)

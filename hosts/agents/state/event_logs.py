@@ -25,8 +25,8 @@ from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.port import EventReceipt
 from quorate.consistency.events.reader import Copies
+from quorate.consistency.events.store_adapter import BasePort
 from quorate.consistency.events.strong import Appended
-from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
@@ -97,40 +97,17 @@ class _Group:
         return await self._group.read_point("local" if here else level, timeout)
 
 
-class AgentPort:
+class AgentPort(BasePort):
     """`LogPort` over the state of one agent."""
 
     def __init__(
         self, progress: Progress, settling: CommitResolver, reads: StateReads, turns: Turns
     ) -> None:
+        super().__init__(progress.plane, STORE, cast(Group, _Group(progress)))
         self._progress = progress
         self._settling = settling
         self._reads = reads
-        self._plane = progress.plane
         self.turns = turns
-        self._group = cast(Group, _Group(progress))
-
-    @property
-    def host(self) -> str:
-        return self._plane.host_id
-
-    @property
-    def actor(self) -> int:
-        return self._plane.replica.actor
-
-    @property
-    def store(self) -> str:
-        return STORE
-
-    @property
-    def group(self) -> Group:
-        return self._group
-
-    async def wait_for_actor(self, timeout: float | None) -> None:
-        await wait_for_actor(self._plane, self._plane.until(timeout))
-
-    def stamp(self, floor: int) -> int:
-        return self._plane.replica.hlc.now(floor)
 
     def is_whole(self) -> bool:
         return self._progress.is_home
@@ -192,12 +169,6 @@ class AgentPort:
 
     def saw(self, event: Event, session: Any) -> None:
         """An agent reads its own writes without a session."""
-
-    def on_problem(self, text: str) -> None:
-        self._plane.on_problem(text)
-
-    def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
-        return self._plane.listen(STORE, prefix, listener)
 
 
 class ActivationStrand:
