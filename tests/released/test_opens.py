@@ -16,19 +16,16 @@ pytestmark = pytest.mark.quick
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
-def test_a_stored_cluster_opens_whole(archive: Path, tmp_path: Path) -> None:
+@pytest.mark.runner(run=run_real)
+async def test_a_stored_cluster_opens_whole(archive: Path, tmp_path: Path) -> None:
     unpack(archive, tmp_path)
     shown = json.loads((tmp_path / "shown.json").read_text(encoding="utf-8"))
-
-    async def scenario() -> None:
-        for opening in ("first", "second"):  # what the first one wrote is as good
-            async with Cluster.local(3, folder=tmp_path) as cluster:
-                for host in cluster.hosts.values():
-                    host.agents.register(contents.Cart)
-                for host in cluster.hosts.values():
-                    assert await contents.read(host) == shown[host.id], f"{opening}, {host.id}"
-
-    run_real(scenario())
+    for opening in ("first", "second"):  # what the first one wrote is as good
+        async with Cluster.local(3, folder=tmp_path) as cluster:
+            for host in cluster.hosts.values():
+                host.agents.register(contents.Cart)
+            for host in cluster.hosts.values():
+                assert await contents.read(host) == shown[host.id], f"{opening}, {host.id}"
 
 
 def test_there_is_something_to_open() -> None:

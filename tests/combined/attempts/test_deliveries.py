@@ -158,7 +158,7 @@ def test_a_method_gets_its_own_time_limit(kind):
 
 
 @pytest.mark.parametrize("kind", ["at_least_once", "agent", "reminder"])
-def test_an_orderly_stop_does_not_count(kind, monkeypatch):
+async def test_an_orderly_stop_does_not_count(kind, monkeypatch):
     monkeypatch.setattr(RETRY, "tries", 1)
 
     async def do():
@@ -166,21 +166,18 @@ def test_an_orderly_stop_does_not_count(kind, monkeypatch):
             await pause(2)
             raise quorate.LeaseExpired("a stopping host revokes its leases")
 
-    async def scenario():
-        async with started("", do) as host:
-            worker = host.agents.get("worker")
-            if kind == "reminder":
-                await worker.set(after=0)
-            elif kind == "agent":
-                await host.agents.get("other").send("work")
-            else:
-                worker.options(delivery=kind, retry=RETRY).tell.work("x")
-            await pause(1)
-            await behaviour["cluster"].hosts["c"].stop()
-            await pause(30)
-            assert len(calls) == 2 and not host.agents.dead_letters()
-
-    run(scenario())
+    async with started("", do) as host:
+        worker = host.agents.get("worker")
+        if kind == "reminder":
+            await worker.set(after=0)
+        elif kind == "agent":
+            await host.agents.get("other").send("work")
+        else:
+            worker.options(delivery=kind, retry=RETRY).tell.work("x")
+        await pause(1)
+        await behaviour["cluster"].hosts["c"].stop()
+        await pause(30)
+        assert len(calls) == 2 and not host.agents.dead_letters()
 
 
 async def test_a_periodic_reminder_goes_on_and_keeps_one_dead_letter():

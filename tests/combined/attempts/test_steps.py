@@ -189,20 +189,18 @@ async def has_its_task_cancelled_during_the_commit():
         has_its_task_cancelled_during_the_commit,
     ],
 )
-def test_a_result_is_recorded_whatever_the_step_has_done_to_its_task(ending, hosts):
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_a_result_is_recorded_whatever_the_step_has_done_to_its_task(stage, /, ending, hosts):
     async def attempt():
         EFFECTS.append("attempt")
         await ending()
         return 7
 
-    async def scenario(stage):
-        await stage.start(lambda _: quorate.step("one", attempt, retry=3))
-        assert (await stage.run, EFFECTS) == (7, ["attempt"])
-
-    play(scenario, hosts)
+    await stage.start(lambda _: quorate.step("one", attempt, retry=3))
+    assert (await stage.run, EFFECTS) == (7, ["attempt"])
 
 
-def test_an_attempt_does_not_see_the_context_variables_of_an_earlier_one():
+async def test_an_attempt_does_not_see_the_context_variables_of_an_earlier_one(stage, /):
     variable = ContextVar("variable", default="")
 
     async def attempt():
@@ -214,11 +212,8 @@ def test_an_attempt_does_not_see_the_context_variables_of_an_earlier_one():
         variable.set("body")
         await quorate.step("one", attempt, retry=3)
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=10)
-        assert EFFECTS == ["body"] * 3
-
-    play(scenario, 1)
+    await stage.start(body, wait_s=10)
+    assert EFFECTS == ["body"] * 3
 
 
 def test_a_step_that_succeeds_at_once_needs_one_task(monkeypatch):

@@ -31,6 +31,9 @@ def with_agent(scenario, hosts=3, **conditions):
     return run(main())
 
 
+pytestmark = pytest.mark.runner(run=with_agent)
+
+
 def sustained(factor, turn_s=0.05, seconds=10):
     async def scenario(agent, cluster):
         def call():
@@ -72,117 +75,109 @@ def test_a_burst_that_fits_its_deadline_is_not_refused(hosts):
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_the_excess_of_a_sudden_burst_is_refused_quickly_and_never_runs(hosts):
-    async def scenario(agent, cluster):
-        tags = count()
-        outcomes = await at_once(lambda: agent.work(tag=next(tags)), 500)
-        await asyncio.sleep(1)  # tidy-ok: virtual time
-        return outcomes, await agent.tags()
-
-    outcomes, seen = with_agent(scenario, hosts)
+@pytest.mark.runner(run=with_agent, forward=["hosts"])
+async def test_the_excess_of_a_sudden_burst_is_refused_quickly_and_never_runs(
+    agent, cluster, /, hosts
+):
+    tags = count()
+    outcomes = await at_once(lambda: agent.work(tag=next(tags)), 500)
+    await asyncio.sleep(1)  # tidy-ok: virtual time
+    seen = await agent.tags()
     assert counted(outcomes)["ok"] >= 94
     assert slowest_s(outcomes, "Overloaded") < 2
     assert seen == [tag for tag, (name, _) in enumerate(outcomes) if name != "Overloaded"]
 
 
 @pytest.mark.parametrize("slow_calls", [[1, 1, 1], [3]], ids=["another method", "one stall"])
-def test_slow_turns_do_not_cause_quick_calls_to_be_refused(slow_calls):
-    async def scenario(agent, cluster):
-        quick = agent.quick if len(slow_calls) > 1 else lambda: agent.work(0.002)
-        first = [outcome(lambda one=one: agent.work(one)) for one in slow_calls]
-        return await asyncio.gather(*first, *(outcome(quick) for _ in range(300)))
-
-    assert counted(with_agent(scenario)).keys() == {"ok"}
+async def test_slow_turns_do_not_cause_quick_calls_to_be_refused(agent, cluster, /, slow_calls):
+    quick = agent.quick if len(slow_calls) > 1 else lambda: agent.work(0.002)
+    first = [outcome(lambda one=one: agent.work(one)) for one in slow_calls]
+    outcomes = await asyncio.gather(*first, *(outcome(quick) for _ in range(300)))
+    assert counted(outcomes).keys() == {"ok"}
 
 
 @pytest.mark.parametrize(("slow_calls", "timeout"), [([0.2] * 5, 5), ([1] * 3, 60)])
-def test_slow_first_calls_do_not_get_their_batch_refused(slow_calls, timeout):
-    async def scenario(agent, cluster):
-        work, seconds = agent.options(timeout=timeout).work, iter([*slow_calls, *[0.005] * 300])
-        return await at_once(lambda: work(next(seconds)), len(slow_calls) + 300)
+async def test_slow_first_calls_do_not_get_their_batch_refused(
+    agent, cluster, /, slow_calls, timeout
+):
+    work, seconds = agent.options(timeout=timeout).work, iter([*slow_calls, *[0.005] * 300])
+    outcomes = await at_once(lambda: work(next(seconds)), len(slow_calls) + 300)
+    assert counted(outcomes).keys() == {"ok"}
 
-    assert counted(with_agent(scenario)).keys() == {"ok"}
 
-
-def test_patient_callers_priorities_and_messages_pass_an_overloaded_mailbox():
-    async def scenario(agent, cluster):
-        load = asyncio.create_task(offer(agent.work, 100, 12))
-        await asyncio.sleep(5)  # tidy-ok: virtual time
-        for number in range(10):
-            agent.tell.work(tag=f"tell {number}")
-        for number in range(3):
-            agent.options(delivery="exactly_once").tell.work(tag=f"guaranteed {number}")
-        patient = await at_once(agent.options(timeout=60).work, 20)
-        urgent = await at_once(agent.options(priority="high", timeout=1).work, 3)
-        await (await load)
-        await asyncio.sleep(10)  # tidy-ok: virtual time
-        return counted(patient + urgent), [tag for tag in await agent.tags() if tag]
-
-    answers, tags = with_agent(scenario)
+async def test_patient_callers_priorities_and_messages_pass_an_overloaded_mailbox(
+    agent, cluster, /
+):
+    load = asyncio.create_task(offer(agent.work, 100, 12))
+    await asyncio.sleep(5)  # tidy-ok: virtual time
+    for number in range(10):
+        agent.tell.work(tag=f"tell {number}")
+    for number in range(3):
+        agent.options(delivery="exactly_once").tell.work(tag=f"guaranteed {number}")
+    patient = await at_once(agent.options(timeout=60).work, 20)
+    urgent = await at_once(agent.options(priority="high", timeout=1).work, 3)
+    await (await load)
+    await asyncio.sleep(10)  # tidy-ok: virtual time
+    answers = counted(patient + urgent)
+    tags = [tag for tag in await agent.tags() if tag]
     assert answers == {"ok": 23}
     assert [tag for tag in tags if "tell" in tag] == [f"tell {number}" for number in range(10)]
     assert [tag for tag in tags if "tell" not in tag] == [f"guaranteed {n}" for n in range(3)]
 
 
-def test_retries_hardly_add_to_the_load():
-    async def scenario(agent, cluster):
-        outcomes = await (await offer(agent.options(retry=10).work, 100, 10))
-        statistics = cluster.hosts["b"].statistics()
-        return counted(outcomes), statistics["overload"]["lines"]["mailboxes"]["refused_total"]
-
-    outcomes, refusals = with_agent(scenario)
+async def test_retries_hardly_add_to_the_load(agent, cluster, /):
+    outcomes = await (await offer(agent.options(retry=10).work, 100, 10))
+    statistics = cluster.hosts["b"].statistics()
+    outcomes = counted(outcomes)
+    refusals = statistics["overload"]["lines"]["mailboxes"]["refused_total"]
     assert outcomes["ok"] >= 190
     assert outcomes["Overloaded"] <= refusals <= 3.5 * outcomes["Overloaded"]
 
 
-def test_a_job_that_calls_an_overloaded_agent_uses_no_attempt():
-    async def scenario(agent, cluster):
-        queue = cluster.hosts["a"].queue("q", retry=quorate.Retry(1))
-        load = asyncio.create_task(offer(agent.work, 200, 8))
-        await asyncio.sleep(3)  # tidy-ok: virtual time
-        starts = []
+async def test_a_job_that_calls_an_overloaded_agent_uses_no_attempt(agent, cluster, /):
+    queue = cluster.hosts["a"].queue("q", retry=quorate.Retry(1))
+    load = asyncio.create_task(offer(agent.work, 200, 8))
+    await asyncio.sleep(3)  # tidy-ok: virtual time
+    starts = []
 
-        async def handle(job):
-            starts.append(job)
-            await agent.options(timeout=1).work()
+    async def handle(job):
+        starts.append(job)
+        await agent.options(timeout=1).work()
 
-        worker = asyncio.create_task(queue.work(handle))
-        await (await queue.put("x"))
-        worker.cancel()
-        await (await load)
-        return len(starts)
-
-    assert 1 < with_agent(scenario) < 12
+    worker = asyncio.create_task(queue.work(handle))
+    await (await queue.put("x"))
+    worker.cancel()
+    await (await load)
+    assert 1 < len(starts) < 12
 
 
 @pytest.mark.parametrize("direction", ["arguments", "results"])
 @pytest.mark.parametrize("factor", [2, 10])
-def test_large_calls_on_a_narrow_link_leave_room_for_other_work(direction, factor):
-    async def scenario(agent, cluster):
-        def call():
-            return (
-                agent.quick(bytes(50_000)) if direction == "arguments" else agent.download(50_000)
-            )
+@pytest.mark.runner(run=with_agent, bytes_per_s=1000000.0)
+async def test_large_calls_on_a_narrow_link_leave_room_for_other_work(
+    agent, cluster, /, direction, factor
+):
+    def call():
+        return agent.quick(bytes(50_000)) if direction == "arguments" else agent.download(50_000)
 
-        host = cluster.hosts["a"]
-        term = host.group.term
-        other = await host.agents.start(Worker, "other", hints={"host": "b"})
-        calls = asyncio.create_task(offer(lambda: other.work(0), 2, 10))
-        writes = [
-            asyncio.create_task(offer(lambda one=one: one.kv.put("key", 1), 2, 10))
-            for one in cluster.hosts.values()
-        ]
-        burst = await offer(call, factor * 20, 10)
-        await offer(call, 14, 3)
-        after = await offer(call, 14, 3)
-        for task in writes:
-            written = await (await task)
-            assert counted(written).keys() == {"ok"} and slowest_s(written, "ok") < 1.5
-        assert counted(await (await calls))["ok"] >= 18
-        assert host.group.term == term
-        return counted(await burst), counted(await after)
-
-    burst, after = with_agent(scenario, bytes_per_s=1e6)
+    host = cluster.hosts["a"]
+    term = host.group.term
+    other = await host.agents.start(Worker, "other", hints={"host": "b"})
+    calls = asyncio.create_task(offer(lambda: other.work(0), 2, 10))
+    writes = [
+        asyncio.create_task(offer(lambda one=one: one.kv.put("key", 1), 2, 10))
+        for one in cluster.hosts.values()
+    ]
+    burst = await offer(call, factor * 20, 10)
+    await offer(call, 14, 3)
+    after = await offer(call, 14, 3)
+    for task in writes:
+        written = await (await task)
+        assert counted(written).keys() == {"ok"} and slowest_s(written, "ok") < 1.5
+    assert counted(await (await calls))["ok"] >= 18
+    assert host.group.term == term
+    burst = counted(await burst)
+    after = counted(await after)
     assert burst["ok"] >= 0.9 * 200
     assert burst["Overloaded"] >= 0.9 * (burst.total() - burst["ok"])
     assert after.keys() == {"ok"}
@@ -211,51 +206,40 @@ def test_injected_bug_a_breaker_that_ignores_answers_stays_open(monkeypatch):
     assert "BreakerOpen" in counted(with_agent(hanging)[20 * 14 :])
 
 
-def test_a_caller_that_makes_one_call_at_a_time_never_meets_the_breaker():
-    async def scenario(agent, cluster):
-        agent.tell.work(10)
-        return [await outcome(agent.options(timeout=0.3).quick) for _ in range(20)]
-
-    assert "BreakerOpen" not in counted(with_agent(scenario))
+async def test_a_caller_that_makes_one_call_at_a_time_never_meets_the_breaker(agent, cluster, /):
+    agent.tell.work(10)
+    outcomes = [await outcome(agent.options(timeout=0.3).quick) for _ in range(20)]
+    assert "BreakerOpen" not in counted(outcomes)
 
 
-def test_long_polls_of_a_shared_method_never_meet_the_breaker():
-    async def scenario(agent, cluster):
-        return await (await offer(lambda: agent.options(timeout=0.5).poll(2), 20, 4))
-
-    assert "BreakerOpen" not in counted(with_agent(scenario))
+async def test_long_polls_of_a_shared_method_never_meet_the_breaker(agent, cluster, /):
+    outcomes = await (await offer(lambda: agent.options(timeout=0.5).poll(2), 20, 4))
+    assert "BreakerOpen" not in counted(outcomes)
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_a_refusal_yields_to_the_event_loop(hosts):
-    async def scenario(agent, cluster):
-        load = asyncio.create_task(offer(agent.work, 200, 3))
-        await asyncio.sleep(2)  # tidy-ok: virtual time
-        ran = []
-        asyncio.get_running_loop().call_soon(ran.append, True)
-        name, _ = await outcome(agent.options(timeout=0.1).work)
-        result = name, list(ran)
-        await (await load)
-        return result
-
-    assert with_agent(scenario, hosts) == ("Overloaded", [True])
+@pytest.mark.runner(run=with_agent, forward=["hosts"])
+async def test_a_refusal_yields_to_the_event_loop(agent, cluster, /, hosts):
+    load = asyncio.create_task(offer(agent.work, 200, 3))
+    await asyncio.sleep(2)  # tidy-ok: virtual time
+    ran = []
+    asyncio.get_running_loop().call_soon(ran.append, True)
+    name, _ = await outcome(agent.options(timeout=0.1).work)
+    result = name, list(ran)
+    await (await load)
+    assert result == ("Overloaded", [True])
 
 
-def test_an_idle_agent_has_forgotten_its_slow_turns():
-    async def scenario(agent, cluster):
-        await at_once(lambda: agent.work(1), 4)
-        return await at_once(lambda: agent.work(0.001), 100)
-
-    assert counted(with_agent(scenario)) == {"ok": 100}
+async def test_an_idle_agent_has_forgotten_its_slow_turns(agent, cluster, /):
+    await at_once(lambda: agent.work(1), 4)
+    assert counted(await at_once(lambda: agent.work(0.001), 100)) == {"ok": 100}
 
 
-def test_the_limit_on_large_calls_ends_although_another_call_stays_open():
-    async def scenario(agent, cluster):
-        poll = asyncio.create_task(outcome(lambda: agent.options(timeout=60).poll(20)))
-        await (await offer(lambda: agent.options(retry=3).quick(bytes(100_000)), 50, 8))
-        await asyncio.sleep(2)  # tidy-ok: virtual time
-        outcomes = await at_once(lambda: agent.quick(bytes(2000)), 100)
-        await poll
-        return outcomes
-
-    assert counted(with_agent(scenario, bytes_per_s=1.5e6)) == {"ok": 100}
+@pytest.mark.runner(run=with_agent, bytes_per_s=1500000.0)
+async def test_the_limit_on_large_calls_ends_although_another_call_stays_open(agent, cluster, /):
+    poll = asyncio.create_task(outcome(lambda: agent.options(timeout=60).poll(20)))
+    await (await offer(lambda: agent.options(retry=3).quick(bytes(100_000)), 50, 8))
+    await asyncio.sleep(2)  # tidy-ok: virtual time
+    outcomes = await at_once(lambda: agent.quick(bytes(2000)), 100)
+    await poll
+    assert counted(outcomes) == {"ok": 100}

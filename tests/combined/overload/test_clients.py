@@ -72,25 +72,23 @@ def summary(outcomes):
 
 @pytest.mark.parametrize("factor", [2, 10])
 @pytest.mark.parametrize("kind", CALLS)
-def test_goodput_holds_and_the_excess_is_refused_at_once(kind, factor):
-    async def scenario(client):
-        def call():
-            return client.call(*CALLS[kind])
+@pytest.mark.runner(run=with_client)
+async def test_goodput_holds_and_the_excess_is_refused_at_once(client, /, kind, factor):
+    def call():
+        return client.call(*CALLS[kind])
 
-        renewals = asyncio.create_task(offer(lambda: client.call("leases.renew", ([1],)), 2, 10))
-        burst = await offer(call, factor * CAPACITY, 10)
-        await offer(call, CAPACITY / 2, 3)
-        after = await offer(call, CAPACITY / 2, 3)
-        return summary(await burst), summary(await after), summary(await (await renewals))
-
-    burst, after, renewals = with_client(scenario)
+    renewals = asyncio.create_task(offer(lambda: client.call("leases.renew", ([1],)), 2, 10))
+    burst = await offer(call, factor * CAPACITY, 10)
+    await offer(call, CAPACITY / 2, 3)
+    after = await offer(call, CAPACITY / 2, 3)
+    burst = summary(await burst)
+    after = summary(await after)
+    renewals = summary(await (await renewals))
     assert burst["ok"] >= 0.9 * 10 * CAPACITY
     assert burst["Overloaded"] >= 0.95 * (burst.total() - burst["ok"])
     assert after.keys() == renewals.keys() == {"ok"}
 
 
-def test_a_burst_that_fits_its_deadline_is_not_refused():
-    async def scenario(client):
-        return summary(await (await offer(lambda: client.call(*CALLS["kv"]), 45, 1)))
-
-    assert with_client(scenario) == {"ok": 45}
+@pytest.mark.runner(run=with_client)
+async def test_a_burst_that_fits_its_deadline_is_not_refused(client, /):
+    assert summary(await (await offer(lambda: client.call(*CALLS["kv"]), 45, 1))) == {"ok": 45}

@@ -11,6 +11,8 @@ from quorate.chaos.virtual.cluster import run
 from quorate.hosts.agents.activation.yielding import TurnGate
 from tests.combined.overload.load import at_once, cluster_of, counted, offer, outcome, slowest_s
 
+pytestmark = pytest.mark.runner(run=run)
+
 TURN_S = 0.012
 CAPACITY = 1 / TURN_S
 
@@ -131,110 +133,88 @@ def test_injected_bug_with_equal_turns_the_bystander_waits_for_everybody(monkeyp
 
 
 @pytest.mark.parametrize("turn_s", [TURN_S, 0.0001])
-def test_a_long_mailbox_that_fits_its_deadline_is_not_refused(turn_s):
-    async def main():
-        async with agents_on_one_host(50) as (first, second, *crowd):
-            brief = [at_once(one.compute, 2) for one in crowd]
-            await asyncio.sleep(0.5)  # tidy-ok: virtual time
-            rate, calls = 0.1 / turn_s, []
-            for _ in range(10):
-                for one in (first, second):
-                    calls.append(at_once(lambda one=one: one.compute(turn_s), min(90, int(rate))))
-                await asyncio.sleep(0.05)  # tidy-ok: virtual time
-            return [one for batch in await asyncio.gather(*brief, *calls) for one in batch]
-
-    assert counted(run(main())).keys() == {"ok"}
+async def test_a_long_mailbox_that_fits_its_deadline_is_not_refused(turn_s):
+    async with agents_on_one_host(50) as (first, second, *crowd):
+        brief = [at_once(one.compute, 2) for one in crowd]
+        await asyncio.sleep(0.5)  # tidy-ok: virtual time
+        rate, calls = 0.1 / turn_s, []
+        for _ in range(10):
+            for one in (first, second):
+                calls.append(at_once(lambda one=one: one.compute(turn_s), min(90, int(rate))))
+            await asyncio.sleep(0.05)  # tidy-ok: virtual time
+        outcomes = [one for batch in await asyncio.gather(*brief, *calls) for one in batch]
+    assert counted(outcomes).keys() == {"ok"}
 
 
-def test_shared_calls_start_in_order_and_refused_ones_never_start():
-    async def main():
-        async with agents_on_one_host(1) as (agent,):
-            calls = (outcome(lambda tag=tag: agent.shared(tag)) for tag in range(1000))
-            return await asyncio.gather(*calls), await agent.tags()
-
-    outcomes, seen = run(main())
+async def test_shared_calls_start_in_order_and_refused_ones_never_start():
+    async with agents_on_one_host(1) as (agent,):
+        calls = (outcome(lambda tag=tag: agent.shared(tag)) for tag in range(1000))
+        outcomes = await asyncio.gather(*calls)
+        seen = await agent.tags()
     assert seen == sorted(seen)
     assert counted(outcomes)["Overloaded"] >= 0.9 * (1000 - counted(outcomes)["ok"])
     assert all(outcomes[tag][0] != "Overloaded" for tag in seen)
 
 
-def test_slow_shared_calls_do_not_slow_down_later_quick_ones():
-    async def main():
-        async with agents_on_one_host(1) as (agent,):
-            await at_once(lambda: agent.shared(seconds=0.1), 2)
-            return await at_once(lambda: agent.shared(seconds=0), 1000)
-
-    outcomes = run(main())
+async def test_slow_shared_calls_do_not_slow_down_later_quick_ones():
+    async with agents_on_one_host(1) as (agent,):
+        await at_once(lambda: agent.shared(seconds=0.1), 2)
+        outcomes = await at_once(lambda: agent.shared(seconds=0), 1000)
     assert counted(outcomes).keys() == {"ok"} and slowest_s(outcomes, "ok") < 1
 
 
-def test_a_flood_of_short_turns_does_not_starve_a_long_one():
-    async def main():
-        async with agents_on_one_host(21) as (heavy, *crowd):
-            for one in crowd:
-                for _ in range(500):
-                    one.tell.compute(0.001)
-            return [await outcome(lambda: heavy.compute(0.1)) for _ in range(10)]
-
-    outcomes = run(main())
+async def test_a_flood_of_short_turns_does_not_starve_a_long_one():
+    async with agents_on_one_host(21) as (heavy, *crowd):
+        for one in crowd:
+            for _ in range(500):
+                one.tell.compute(0.001)
+        outcomes = [await outcome(lambda: heavy.compute(0.1)) for _ in range(10)]
     assert counted(outcomes).keys() == {"ok"} and slowest_s(outcomes, "ok") < 0.5
 
 
-def test_a_method_with_many_awaits_does_not_wait_a_cycle_for_each():
-    async def main():
-        async with agents_on_one_host(101) as (agent, *crowd):
-            for one in crowd:
-                for _ in range(10):
-                    one.tell.compute()
-            await asyncio.sleep(2)  # tidy-ok: virtual time
-            return [await outcome(lambda: agent.converse(20)) for _ in range(3)]
-
-    outcomes = run(main())
+async def test_a_method_with_many_awaits_does_not_wait_a_cycle_for_each():
+    async with agents_on_one_host(101) as (agent, *crowd):
+        for one in crowd:
+            for _ in range(10):
+                one.tell.compute()
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        outcomes = [await outcome(lambda: agent.converse(20)) for _ in range(3)]
     assert counted(outcomes).keys() == {"ok"} and slowest_s(outcomes, "ok") < 2.5
 
 
-def test_a_method_that_waits_at_the_gate_can_be_cancelled():
-    async def main():
-        async with agents_on_one_host(21) as (agent, *crowd):
-            load = asyncio.gather(*(at_once(one.compute, 10) for one in crowd))
-            await asyncio.sleep(0.2)  # tidy-ok: virtual time
-            name, _ = await outcome(agent.options(timeout=1, on_cancel="stop").wait_for_ever)
-            await load
-            return name, await agent.tags()
-
-    name, seen = run(main())
+async def test_a_method_that_waits_at_the_gate_can_be_cancelled():
+    async with agents_on_one_host(21) as (agent, *crowd):
+        load = asyncio.gather(*(at_once(one.compute, 10) for one in crowd))
+        await asyncio.sleep(0.2)  # tidy-ok: virtual time
+        name, _ = await outcome(agent.options(timeout=1, on_cancel="stop").wait_for_ever)
+        await load
+        seen = await agent.tags()
     assert name != "ok" and seen == ["ended"]
 
 
-def test_one_slow_turn_does_not_throttle_later_polls():
-    async def main():
-        async with agents_on_one_host(1) as (agent,):
-            poll = asyncio.ensure_future(agent.poll(1))
-            await asyncio.sleep(0.1)  # tidy-ok: virtual time
-            await agent.shared(seconds=0.03)
-            await poll
-            return await at_once(lambda: agent.options(timeout=10).poll(6), 500)
-
-    outcomes = run(main())
+async def test_one_slow_turn_does_not_throttle_later_polls():
+    async with agents_on_one_host(1) as (agent,):
+        poll = asyncio.ensure_future(agent.poll(1))
+        await asyncio.sleep(0.1)  # tidy-ok: virtual time
+        await agent.shared(seconds=0.03)
+        await poll
+        outcomes = await at_once(lambda: agent.options(timeout=10).poll(6), 500)
     assert counted(outcomes).keys() == {"ok"} and slowest_s(outcomes, "ok") < 7
 
 
-def test_one_heavy_turn_does_not_slow_every_later_await():
-    async def main():
-        async with agents_on_one_host(101) as (agent, *crowd):
+async def test_one_heavy_turn_does_not_slow_every_later_await():
+    async with agents_on_one_host(101) as (agent, *crowd):
 
-            async def keep_busy(other):
-                while True:
-                    await outcome(lambda: other.compute(0.005))
+        async def keep_busy(other):
+            while True:
+                await outcome(lambda: other.compute(0.005))
 
-            tasks = [asyncio.create_task(keep_busy(other)) for other in crowd]
-            await asyncio.sleep(3)  # tidy-ok: virtual time
-            await agent.compute(0.05)
-            result = await outcome(lambda: agent.options(timeout=60).converse(50))
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-            return result
-
-    name, seconds = run(main())
+        tasks = [asyncio.create_task(keep_busy(other)) for other in crowd]
+        await asyncio.sleep(3)  # tidy-ok: virtual time
+        await agent.compute(0.05)
+        result = await outcome(lambda: agent.options(timeout=60).converse(50))
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        name, seconds = result
     assert name == "ok" and seconds < 6

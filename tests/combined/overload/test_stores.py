@@ -53,15 +53,13 @@ def test_injected_bug_without_admission_updates_time_out_after_the_burst(monkeyp
     assert after.keys() == {"OutcomeUnknown"}
 
 
-def test_an_update_is_not_refused_after_it_was_applied():
-    async def scenario(host, cluster):
-        store, keys = host.store("s"), count()
-        await store.put("first", 1, retry=1)
-        writer = host.runtime.stores.replica.writer
-        writer._config = replace(writer._config, unsynced_bytes_max=120_000)
-        outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, retry=1), 6)
-        stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
-        return [name == "ok" for name, _ in outcomes], stored
-
-    acknowledged, stored = on_follower(scenario, hosts=1)
+@pytest.mark.runner(run=on_follower, hosts=1)
+async def test_an_update_is_not_refused_after_it_was_applied(host, cluster, /):
+    store, keys = host.store("s"), count()
+    await store.put("first", 1, retry=1)
+    writer = host.runtime.stores.replica.writer
+    writer._config = replace(writer._config, unsynced_bytes_max=120_000)
+    outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, retry=1), 6)
+    stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
+    acknowledged = [name == "ok" for name, _ in outcomes]
     assert acknowledged == stored == [True] * 3 + [False] * 3

@@ -80,26 +80,22 @@ def test_a_burst_that_fits_its_deadline_is_not_refused(hosts, conditions, calls)
     assert counted(on_follower(scenario, hosts, **conditions)) == {"ok": calls}
 
 
-def test_disks_that_become_slow_under_load_keep_their_throughput():
-    async def scenario(host, cluster):
-        load = asyncio.create_task(offer(lambda: host.kv.put("key", VALUE), 40, 12))
-        await asyncio.sleep(1)  # tidy-ok: virtual time
-        for machine in cluster.world.machines.values():
-            machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.25
-        return counted(await (await load))
-
-    assert on_follower(scenario, bytes_per_s=None).keys() == {"ok"}
+@pytest.mark.runner(run=on_follower, bytes_per_s=None)
+async def test_disks_that_become_slow_under_load_keep_their_throughput(host, cluster, /):
+    load = asyncio.create_task(offer(lambda: host.kv.put("key", VALUE), 40, 12))
+    await asyncio.sleep(1)  # tidy-ok: virtual time
+    for machine in cluster.world.machines.values():
+        machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.25
+    assert counted(await (await load)).keys() == {"ok"}
 
 
-def test_refused_writes_are_not_applied_and_the_others_keep_their_order():
-    async def scenario(host, cluster):
-        keys = count()
-        outcomes = await at_once(lambda: host.kv.put(f"{next(keys):03}", VALUE), 400)
-        await asyncio.sleep(2)  # tidy-ok: virtual time
-        rows = sorted(host.machine.kv_range(), key=lambda row: row.mod_revision)
-        return outcomes, [int(row.key) for row in rows]
-
-    outcomes, written = on_follower(scenario)
+@pytest.mark.runner(run=on_follower)
+async def test_refused_writes_are_not_applied_and_the_others_keep_their_order(host, cluster, /):
+    keys = count()
+    outcomes = await at_once(lambda: host.kv.put(f"{next(keys):03}", VALUE), 400)
+    await asyncio.sleep(2)  # tidy-ok: virtual time
+    rows = sorted(host.machine.kv_range(), key=lambda row: row.mod_revision)
+    written = [int(row.key) for row in rows]
     assert written == [key for key, (name, _) in enumerate(outcomes) if name != "Overloaded"]
     assert len(written) >= 80  # the link carries 100 within the deadline
     assert slowest_s(outcomes[250:], "Overloaded") < 1
@@ -131,34 +127,31 @@ def test_injected_bug_abandoned_bytes_are_forgotten(monkeypatch):
     assert on_follower(impatient(WRITES["kv"]))[0] != "ok"
 
 
-def test_a_flow_that_fills_the_limit_makes_room_for_others():
-    async def scenario(host, cluster):
-        patient = host.kv.namespace("heavy")
-        load = asyncio.create_task(offer(lambda: patient.put("key", VALUE, timeout=60), 500, 2))
-        await asyncio.sleep(0.5)  # tidy-ok: virtual time
-        light = await offer(lambda: host.kv.put("key", 1), 20, 1)
-        assert len(host.group.submitter.proposer.waiting) <= 20
-        return counted(await light), counted(await (await load))
-
-    light, heavy = on_follower(scenario, waiting_ops_max=20)
+@pytest.mark.runner(run=on_follower, waiting_ops_max=20)
+async def test_a_flow_that_fills_the_limit_makes_room_for_others(host, cluster, /):
+    patient = host.kv.namespace("heavy")
+    load = asyncio.create_task(offer(lambda: patient.put("key", VALUE, timeout=60), 500, 2))
+    await asyncio.sleep(0.5)  # tidy-ok: virtual time
+    light = await offer(lambda: host.kv.put("key", 1), 20, 1)
+    assert len(host.group.submitter.proposer.waiting) <= 20
+    light = counted(await light)
+    heavy = counted(await (await load))
     assert light == {"ok": 20}
     assert heavy.keys() == {"ok", "Overloaded"}
 
 
-def test_retry_waits_as_long_as_the_refusal_asks():
-    async def main():
-        times = []
+@pytest.mark.runner(run=run)
+async def test_retry_waits_as_long_as_the_refusal_asks():
+    times = []
 
-        async def attempt():
-            times.append(asyncio.get_running_loop().time())
-            raise quorate.Overloaded("busy", retry_after=2)
+    async def attempt():
+        times.append(asyncio.get_running_loop().time())
+        raise quorate.Overloaded("busy", retry_after=2)
 
-        async with cluster_of(1):
-            with pytest.raises(quorate.Overloaded):
-                await quorate.Retry(2, delay=0.01).call(attempt)
-        return times[1] - times[0]
-
-    assert 2 <= run(main()) <= 3
+    async with cluster_of(1):
+        with pytest.raises(quorate.Overloaded):
+            await quorate.Retry(2, delay=0.01).call(attempt)
+    assert 2 <= times[1] - times[0] <= 3
 
 
 def resends():
@@ -200,25 +193,21 @@ def test_a_leader_whose_links_are_only_full_is_not_replaced(monkeypatch):
     assert leader_changes() > 0
 
 
-def test_a_purge_does_not_overtake_the_waiting_puts_of_its_queue():
-    async def scenario(host, cluster):
-        queue = host.queue("q")
-        await (await queue.put(1)).cancel()
-        puts = at_once(lambda: queue.put(VALUE), 40)
-        await asyncio.sleep(0.05)  # tidy-ok: virtual time
-        return await queue.purge(), counted(await puts)
-
-    assert on_follower(scenario) == (40, {"ok": 40})
+@pytest.mark.runner(run=on_follower)
+async def test_a_purge_does_not_overtake_the_waiting_puts_of_its_queue(host, cluster, /):
+    queue = host.queue("q")
+    await (await queue.put(1)).cancel()
+    puts = at_once(lambda: queue.put(VALUE), 40)
+    await asyncio.sleep(0.05)  # tidy-ok: virtual time
+    assert (await queue.purge(), counted(await puts)) == (40, {"ok": 40})
 
 
-def test_the_first_publishes_of_a_host_keep_their_order():
-    async def scenario(host, cluster):
-        topic, publishes = host.topic("first"), []
-        for value in range(300):  # some arrive just as the store's definition does
-            publishes.append(asyncio.create_task(topic.publish("a", value, consistency="strong")))
-            await asyncio.sleep(0)
-        await asyncio.gather(*publishes)
-        messages = topic.watch(after=0)
-        return [(await anext(messages)).value for _ in range(300)]
-
-    assert on_follower(scenario, hosts=1) == list(range(300))
+@pytest.mark.runner(run=on_follower, hosts=1)
+async def test_the_first_publishes_of_a_host_keep_their_order(host, cluster, /):
+    topic, publishes = host.topic("first"), []
+    for value in range(300):  # some arrive just as the store's definition does
+        publishes.append(asyncio.create_task(topic.publish("a", value, consistency="strong")))
+        await asyncio.sleep(0)
+    await asyncio.gather(*publishes)
+    messages = topic.watch(after=0)
+    assert [(await anext(messages)).value for _ in range(300)] == list(range(300))

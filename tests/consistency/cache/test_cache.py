@@ -13,21 +13,18 @@ from tests.consistency.cache.support import CacheHosts, Work, begin, run_with_ca
 pytestmark = pytest.mark.runner(run=run_with_caches)
 
 
-def test_hundred_callers_on_three_hosts_share_one_computation() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        caches, work = cluster.open(), Work({"eur": 7}).hold()
-        calls = [begin(caches[n % 3].get_or_compute("k", work)) for n in range(100)]
-        await cluster.settle()
-        assert (work.runs, work.running) == (1, 1)
-        work.gate.set()
-        assert await asyncio.gather(*calls) == [{"eur": 7}] * 100
-        assert work.runs == 1
-        assert [await cache.get("k") for cache in caches] == [{"eur": 7}] * 3
-        waited = sum(int(str(cache.statistics()["waited_total"])) for cache in caches)
-        computed = sum(int(str(cache.statistics()["computed_total"])) for cache in caches)
-        assert (waited, computed) == (99, 1)
-
-    run_with_caches(scenario)
+async def test_hundred_callers_on_three_hosts_share_one_computation(cluster: CacheHosts, /) -> None:
+    caches, work = cluster.open(), Work({"eur": 7}).hold()
+    calls = [begin(caches[n % 3].get_or_compute("k", work)) for n in range(100)]
+    await cluster.settle()
+    assert (work.runs, work.running) == (1, 1)
+    work.gate.set()
+    assert await asyncio.gather(*calls) == [{"eur": 7}] * 100
+    assert work.runs == 1
+    assert [await cache.get("k") for cache in caches] == [{"eur": 7}] * 3
+    waited = sum(int(str(cache.statistics()["waited_total"])) for cache in caches)
+    computed = sum(int(str(cache.statistics()["computed_total"])) for cache in caches)
+    assert (waited, computed) == (99, 1)
 
 
 async def test_a_value_that_was_handed_out_can_be_changed_without_harm(
@@ -45,53 +42,49 @@ async def test_a_plain_function_will_do(cluster: CacheHosts, /) -> None:
     assert await a.get_or_compute("k", lambda: 42) == 42
 
 
-def test_after_invalidate_returned_no_host_serves_the_old_value() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, c = cluster.open()
-        await a.get_or_compute("k", Work("old"))
-        assert await b.get("k") == "old"
-        await c.invalidate("k")
-        assert await a.get("k", "nothing") == "nothing"
-        assert await b.get_or_compute("k", Work("new")) == "new"
-        assert await a.get("k") == "new"
+async def test_after_invalidate_returned_no_host_serves_the_old_value(
+    cluster: CacheHosts, /
+) -> None:
+    a, b, c = cluster.open()
+    await a.get_or_compute("k", Work("old"))
+    assert await b.get("k") == "old"
+    await c.invalidate("k")
+    assert await a.get("k", "nothing") == "nothing"
+    assert await b.get_or_compute("k", Work("new")) == "new"
+    assert await a.get("k") == "new"
 
-    run_with_caches(scenario)
 
-
-def test_a_computation_that_began_before_an_invalidation_is_not_kept() -> None:
+async def test_a_computation_that_began_before_an_invalidation_is_not_kept(
+    cluster: CacheHosts, /
+) -> None:
     """The original caller also began earlier, and gets the computed value. Later callers do not."""
-
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, _ = cluster.open()
-        old = Work("old").hold()
-        first = begin(a.get_or_compute("k", old))
-        await old.began.wait()
-        await b.invalidate("k")
-        later = begin(a.get_or_compute("k", Work("new")))
-        assert await later == "new"
-        old.gate.set()
-        assert await first == "old"
-        await cluster.settle()
-        assert await b.get("k") == "new"
-        assert a.statistics()["not_kept_total"] == 1
-
-    run_with_caches(scenario)
+    a, b, _ = cluster.open()
+    old = Work("old").hold()
+    first = begin(a.get_or_compute("k", old))
+    await old.began.wait()
+    await b.invalidate("k")
+    later = begin(a.get_or_compute("k", Work("new")))
+    assert await later == "new"
+    old.gate.set()
+    assert await first == "old"
+    await cluster.settle()
+    assert await b.get("k") == "new"
+    assert a.statistics()["not_kept_total"] == 1
 
 
-def test_a_waiter_computes_the_value_itself_after_an_invalidation() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, c = cluster.open()
-        old, new = Work("old").hold(), Work("new")
-        begin_old = begin(a.get_or_compute("k", old))
-        await old.began.wait()
-        waiting = begin(b.get_or_compute("k", new))
-        await cluster.settle()
-        await c.invalidate("k")
-        assert await waiting == "new"
-        old.gate.set()
-        await begin_old
-
-    run_with_caches(scenario)
+async def test_a_waiter_computes_the_value_itself_after_an_invalidation(
+    cluster: CacheHosts, /
+) -> None:
+    a, b, c = cluster.open()
+    old, new = Work("old").hold(), Work("new")
+    begin_old = begin(a.get_or_compute("k", old))
+    await old.began.wait()
+    waiting = begin(b.get_or_compute("k", new))
+    await cluster.settle()
+    await c.invalidate("k")
+    assert await waiting == "new"
+    old.gate.set()
+    await begin_old
 
 
 async def test_a_local_read_elsewhere_may_be_old_until_the_write_is_applied_there(
@@ -111,21 +104,18 @@ async def test_a_local_read_elsewhere_may_be_old_until_the_write_is_applied_ther
     assert await c.get("k", "nothing") == "nothing"
 
 
-def test_a_caller_that_is_cancelled_hands_over() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, _ = cluster.open()
-        first, second = Work("never").hold(), Work("second")
-        one = begin(a.get_or_compute("k", first))
-        await first.began.wait()
-        here, there = Work("here"), begin(b.get_or_compute("k", second))
-        same_host = begin(a.get_or_compute("k", here))
-        await cluster.settle()
-        assert second.runs + here.runs == 0
-        one.cancel()
-        assert await there == await same_host
-        assert (first.cancelled, second.runs + here.runs) == (1, 1)
-
-    run_with_caches(scenario)
+async def test_a_caller_that_is_cancelled_hands_over(cluster: CacheHosts, /) -> None:
+    a, b, _ = cluster.open()
+    first, second = Work("never").hold(), Work("second")
+    one = begin(a.get_or_compute("k", first))
+    await first.began.wait()
+    here, there = Work("here"), begin(b.get_or_compute("k", second))
+    same_host = begin(a.get_or_compute("k", here))
+    await cluster.settle()
+    assert second.runs + here.runs == 0
+    one.cancel()
+    assert await there == await same_host
+    assert (first.cancelled, second.runs + here.runs) == (1, 1)
 
 
 async def test_a_caller_out_of_time_hands_over_too(cluster: CacheHosts, /) -> None:
@@ -137,24 +127,23 @@ async def test_a_caller_out_of_time_hands_over_too(cluster: CacheHosts, /) -> No
     assert await b.get_or_compute("k", Work("b"), timeout=1.0) == "b"
 
 
-def test_a_host_that_is_cut_off_is_replaced_and_two_never_compute_at_once() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        cluster.mini.lead("b")
-        a, b, _ = cluster.open(lease_s=2.0)
-        work = Work("first", "second").hold()
-        begin(a.get_or_compute("k", work, timeout=20)).add_done_callback(_retrieve)
-        await work.began.wait()
-        waiting = begin(b.get_or_compute("k", work, timeout=20))
-        await cluster.settle()
-        cluster.mini.cut("a")
-        await cluster.mini.pass_time(4.0)
-        assert (work.runs, work.cancelled, work.most_running) == (2, 1, 1)
-        work.gate.set()
-        assert await waiting == "second"
-        cluster.mini.heal("a")
-        await cluster.mini.pass_time(1.0)
-
-    run_with_caches(scenario)
+async def test_a_host_that_is_cut_off_is_replaced_and_two_never_compute_at_once(
+    cluster: CacheHosts, /
+) -> None:
+    cluster.mini.lead("b")
+    a, b, _ = cluster.open(lease_s=2.0)
+    work = Work("first", "second").hold()
+    begin(a.get_or_compute("k", work, timeout=20)).add_done_callback(_retrieve)
+    await work.began.wait()
+    waiting = begin(b.get_or_compute("k", work, timeout=20))
+    await cluster.settle()
+    cluster.mini.cut("a")
+    await cluster.mini.pass_time(4.0)
+    assert (work.runs, work.cancelled, work.most_running) == (2, 1, 1)
+    work.gate.set()
+    assert await waiting == "second"
+    cluster.mini.heal("a")
+    await cluster.mini.pass_time(1.0)
 
 
 def _retrieve(task: asyncio.Task[object]) -> None:
@@ -197,40 +186,36 @@ async def test_a_failure_is_kept_when_asked(cluster: CacheHosts, /) -> None:
     assert await b.get_or_compute("k", Work("good")) == "good"
 
 
-def test_a_value_depends_on_keys() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, _ = cluster.open()
-        kv = cluster.mini.hosts["c"].kv
-        await kv.put("rate", 1)
-        needs = ["rate", ("other", "key")]
-        assert await a.get_or_compute("k", Work("one"), depends_on=needs) == "one"
-        assert await b.get_or_compute("k", Work("no"), depends_on=needs) == "one"
-        await kv.put("rate", 2)
-        assert await b.get("k", "gone") == "gone"
-        assert await b.get_or_compute("k", Work("two"), depends_on=needs) == "two"
-        await kv.namespace("other").put("key", 1)
-        assert await a.get("k", "gone") == "gone"
-        await kv.delete("rate")
-        assert b.statistics()["outdated_total"]
-
-    run_with_caches(scenario)
+async def test_a_value_depends_on_keys(cluster: CacheHosts, /) -> None:
+    a, b, _ = cluster.open()
+    kv = cluster.mini.hosts["c"].kv
+    await kv.put("rate", 1)
+    needs = ["rate", ("other", "key")]
+    assert await a.get_or_compute("k", Work("one"), depends_on=needs) == "one"
+    assert await b.get_or_compute("k", Work("no"), depends_on=needs) == "one"
+    await kv.put("rate", 2)
+    assert await b.get("k", "gone") == "gone"
+    assert await b.get_or_compute("k", Work("two"), depends_on=needs) == "two"
+    await kv.namespace("other").put("key", 1)
+    assert await a.get("k", "gone") == "gone"
+    await kv.delete("rate")
+    assert b.statistics()["outdated_total"]
 
 
-def test_a_value_whose_dependency_changed_during_its_computation_is_not_cached() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, _ = cluster.open()
-        kv = cluster.mini.hosts["c"].kv
-        work = Work("from rate 1").hold()
-        call = begin(a.get_or_compute("k", work, depends_on=["rate"]))
-        await work.began.wait()
-        await kv.put("rate", 2)
-        work.gate.set()
-        await call
-        await cluster.settle()
-        assert await b.get("k", "none") == "none"
-        assert await b.get_or_compute("k", Work("2"), depends_on=["rate"], timeout=1) == "2"
-
-    run_with_caches(scenario)
+async def test_a_value_whose_dependency_changed_during_its_computation_is_not_cached(
+    cluster: CacheHosts, /
+) -> None:
+    a, b, _ = cluster.open()
+    kv = cluster.mini.hosts["c"].kv
+    work = Work("from rate 1").hold()
+    call = begin(a.get_or_compute("k", work, depends_on=["rate"]))
+    await work.began.wait()
+    await kv.put("rate", 2)
+    work.gate.set()
+    await call
+    await cluster.settle()
+    assert await b.get("k", "none") == "none"
+    assert await b.get_or_compute("k", Work("2"), depends_on=["rate"], timeout=1) == "2"
 
 
 async def test_a_store_key_this_host_saw_change_is_not_served_from_before(

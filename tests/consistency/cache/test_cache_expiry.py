@@ -150,28 +150,22 @@ async def test_ttls_have_jitter(cluster: CacheHosts, /) -> None:
     assert a.statistics()["entries"] == 0
 
 
-def test_a_full_cache_gives_up_what_nobody_asked_for() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a, b, _ = cluster.open(entries_max=4)
-        for number in range(4):
-            await a.get_or_compute(f"k{number}", Work(number))
-        assert await a.get("k0") == 0
-        await a.get_or_compute("k4", Work(4))
-        await cluster.settle()
-        assert [await b.get(f"k{n}") for n in range(5)] == [0, None, 2, 3, 4]
-        assert a.statistics()["evicted_total"] == 1
-
-    run_with_caches(scenario)
+async def test_a_full_cache_gives_up_what_nobody_asked_for(cluster: CacheHosts, /) -> None:
+    a, b, _ = cluster.open(entries_max=4)
+    for number in range(4):
+        await a.get_or_compute(f"k{number}", Work(number))
+    assert await a.get("k0") == 0
+    await a.get_or_compute("k4", Work(4))
+    await cluster.settle()
+    assert [await b.get(f"k{n}") for n in range(5)] == [0, None, 2, 3, 4]
+    assert a.statistics()["evicted_total"] == 1
 
 
-def test_an_old_entry_found_at_the_start_is_not_taken_for_new() -> None:
-    async def scenario(cluster: CacheHosts) -> None:
-        a = cluster.caches["a"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
-        await a.get_or_compute("k", Work("old"))
-        await a.close()
-        await cluster.mini.pass_time(60)
-        b = cluster.caches["b"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
-        assert await b.get("k", "none") == "none"
-        assert await b.get_or_compute("k", Work("new")) == "new"
-
-    run_with_caches(scenario)
+async def test_an_old_entry_found_at_the_start_is_not_taken_for_new(cluster: CacheHosts, /) -> None:
+    a = cluster.caches["a"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
+    await a.get_or_compute("k", Work("old"))
+    await a.close()
+    await cluster.mini.pass_time(60)
+    b = cluster.caches["b"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
+    assert await b.get("k", "none") == "none"
+    assert await b.get_or_compute("k", Work("new")) == "new"

@@ -13,6 +13,7 @@ from quorate.consistency.cache.cache_compute import CacheComputations
 from quorate.consistency.cache.cache_lookup import CacheReader
 from quorate.consistency.cache.index import Index
 from quorate.core.machine import commands
+from tests.async_tests import run_test
 from tests.consistency.cache import test_cache as scenarios
 from tests.consistency.cache import test_cache_expiry
 
@@ -90,7 +91,7 @@ def first_in_first_out(patch: Patch) -> None:
 
 
 Mutant = Callable[[Patch], None]
-CAUGHT: list[tuple[Mutant, Callable[[], None]]] = [
+CAUGHT: list[tuple[Mutant, Callable[..., object]]] = [
     (two_computations, scenarios.test_hundred_callers_on_three_hosts_share_one_computation),
     (lost_invalidation, scenarios.test_a_computation_that_began_before_an_invalidation_is_not_kept),
     (lost_invalidation, scenarios.test_a_waiter_computes_the_value_itself_after_an_invalidation),
@@ -114,9 +115,9 @@ CAUGHT: list[tuple[Mutant, Callable[[], None]]] = [
     ("plant", "scenario"), CAUGHT, ids=[f"{p.__name__}-{s.__name__[5:30]}" for p, s in CAUGHT]
 )
 def test_the_scenario_notices(
-    plant: Mutant, scenario: Callable[[], None], monkeypatch: pytest.MonkeyPatch
+    plant: Mutant, scenario: Callable[..., object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    scenario()
+    run_test(scenario)
     plant(monkeypatch)
     with pytest.raises((AssertionError, Exception)):
-        scenario()
+        run_test(scenario)

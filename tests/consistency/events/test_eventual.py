@@ -11,6 +11,7 @@ from quorate.consistency.events import local_writer
 from quorate.consistency.events.event import STRONG
 from quorate.consistency.events.reader import Copies, RecentIds
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
+from tests.async_tests import run_test
 from tests.consistency.events.support import LogHosts, begin, run_with_logs, values
 
 pytestmark = pytest.mark.runner(run=run_with_logs)
@@ -111,17 +112,14 @@ async def test_strong_and_eventual_events_are_one_log(cluster: LogHosts, /) -> N
     assert receipt.position == (STRONG, 1)
 
 
-def test_a_host_that_comes_back_goes_on_with_its_strand() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, b, _ = cluster.open()
-        for number in range(9):
-            await a.append(number)
-        again = cluster.log("a")
-        assert (await again.append(9)).event.number == 10
-        assert len({event.strand for event in await b.read()}) == 1
-        assert values(await b.read()) == list(range(10))
-
-    run_with_logs(scenario)
+async def test_a_host_that_comes_back_goes_on_with_its_strand(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
+    for number in range(9):
+        await a.append(number)
+    again = cluster.log("a")
+    assert (await again.append(9)).event.number == 10
+    assert len({event.strand for event in await b.read()}) == 1
+    assert values(await b.read()) == list(range(10))
 
 
 async def test_a_host_that_has_not_all_of_the_store_begins_a_strand_of_its_own(
@@ -136,32 +134,26 @@ async def test_a_host_that_has_not_all_of_the_store_begins_a_strand_of_its_own(
     assert len({event.strand for event in await b.read()}) == 2
 
 
-def test_a_write_that_failed_leaves_no_gap() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, b, _ = cluster.open()
-        await a.append("one")
-        cluster.ports["a"].fail = StorageFull("no room")
-        for options in ({}, {"wait_for": 1}):
-            with pytest.raises(StorageFull):
-                await a.append("lost", **options)  # type: ignore[arg-type]
-        cluster.ports["a"].fail = None
-        await a.append("two")
-        assert values(await b.read()) == ["one", "two"]
-
-    run_with_logs(scenario)
+async def test_a_write_that_failed_leaves_no_gap(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
+    await a.append("one")
+    cluster.ports["a"].fail = StorageFull("no room")
+    for options in ({}, {"wait_for": 1}):
+        with pytest.raises(StorageFull):
+            await a.append("lost", **options)  # type: ignore[arg-type]
+    cluster.ports["a"].fail = None
+    await a.append("two")
+    assert values(await b.read()) == ["one", "two"]
 
 
-def test_a_write_that_may_have_happened_is_not_overwritten() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, b, _ = cluster.open()
-        await a.append("one")
-        cluster.ports["a"].lose_answer = True
-        with pytest.raises(OutcomeUnknown):
-            await a.append("maybe", wait_for=2)
-        await a.append("three")
-        assert values(await b.read()) == ["one", "maybe", "three"]
-
-    run_with_logs(scenario)
+async def test_a_write_that_may_have_happened_is_not_overwritten(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open()
+    await a.append("one")
+    cluster.ports["a"].lose_answer = True
+    with pytest.raises(OutcomeUnknown):
+        await a.append("maybe", wait_for=2)
+    await a.append("three")
+    assert values(await b.read()) == ["one", "maybe", "three"]
 
 
 async def test_a_retry_with_the_same_id_is_the_same_event(cluster: LogHosts, /) -> None:
@@ -176,29 +168,23 @@ async def test_a_retry_with_the_same_id_is_the_same_event(cluster: LogHosts, /) 
     assert values(await b.read()) == ["pay"]
 
 
-def test_a_retry_after_a_restart_is_the_same_event() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, _, _ = cluster.open()
-        await a.append("pay", event_id="p1")
-        restarted = cluster.log("a")
-        assert (await restarted.append("pay", event_id="p1")).repeated
-        assert values(await restarted.read()) == ["pay"]
-
-    run_with_logs(scenario)
+async def test_a_retry_after_a_restart_is_the_same_event(cluster: LogHosts, /) -> None:
+    a, _, _ = cluster.open()
+    await a.append("pay", event_id="p1")
+    restarted = cluster.log("a")
+    assert (await restarted.append("pay", event_id="p1")).repeated
+    assert values(await restarted.read()) == ["pay"]
 
 
-def test_one_of_two_duplicates_remains_after_a_partition_heals() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, b, c = cluster.open()
-        cluster.cut("c")
-        await a.append("pay", event_id="p1")
-        await c.append("pay", event_id="p1")
-        await c.append("ship")
-        cluster.heal()
-        for log in (a, b, c):
-            assert sorted(values(await log.read())) == ["pay", "ship"]
-
-    run_with_logs(scenario)
+async def test_one_of_two_duplicates_remains_after_a_partition_heals(cluster: LogHosts, /) -> None:
+    a, b, c = cluster.open()
+    cluster.cut("c")
+    await a.append("pay", event_id="p1")
+    await c.append("pay", event_id="p1")
+    await c.append("ship")
+    cluster.heal()
+    for log in (a, b, c):
+        assert sorted(values(await log.read())) == ["pay", "ship"]
 
 
 async def test_a_store_that_may_refuse_is_always_asked(cluster: LogHosts, /) -> None:
@@ -326,4 +312,4 @@ MUTANTS = [
 def test_the_scenario_notices(plant: Any, scenario: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
     with pytest.raises(AssertionError):
-        scenario()
+        run_test(scenario)

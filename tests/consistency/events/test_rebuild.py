@@ -26,6 +26,7 @@ from quorate.consistency.events.folds import (
 )
 from quorate.core.errors import Unreadable
 from quorate.core.machine import commands
+from tests.async_tests import run_test
 from tests.consistency.events.support import EMPTY, LogHosts, run_with_logs, total, values
 
 pytestmark = pytest.mark.runner(run=run_with_logs)
@@ -37,18 +38,15 @@ def folded(log: Any) -> int:
     return int(str(log.statistics()["folded_total"]))
 
 
-def test_any_version_can_be_rebuilt() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, b, _ = cluster.open(consistency="strong", snapshot_every=10)
-        for number in range(1, 48):
-            await a.append(number)
-        await cluster.settle()
-        for at in (47, 1, 13, 40, 0, 30):
-            state = await b.rebuild(total, EMPTY, at=at)
-            assert state["order"] == list(range(1, at + 1)), at
-        assert (await b.rebuild(total, EMPTY))["sum"] == sum(range(1, 48))
-
-    run_with_logs(scenario)
+async def test_any_version_can_be_rebuilt(cluster: LogHosts, /) -> None:
+    a, b, _ = cluster.open(consistency="strong", snapshot_every=10)
+    for number in range(1, 48):
+        await a.append(number)
+    await cluster.settle()
+    for at in (47, 1, 13, 40, 0, 30):
+        state = await b.rebuild(total, EMPTY, at=at)
+        assert state["order"] == list(range(1, at + 1)), at
+    assert (await b.rebuild(total, EMPTY))["sum"] == sum(range(1, 48))
 
 
 async def test_a_second_rebuild_reads_only_what_is_new(cluster: LogHosts, /) -> None:
@@ -94,60 +92,51 @@ async def test_an_unreadable_event_is_skipped_reported_and_not_snapshotted(
     assert seen == list(range(1, 31))
 
 
-def test_a_late_event_is_folded_in_its_place() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, _, c = cluster.open(snapshot_every=5)
-        for number in range(10):
-            cluster.pass_ms(10)
-            await a.append(number)
-        cluster.cut("c")
-        await c.append(1000)
-        for number in range(10, 30):
-            cluster.pass_ms(10)
-            await a.append(number)
-        before = await a.rebuild(total, EMPTY)
-        assert before["order"] == list(range(30))
-        cluster.heal()
-        after = await a.rebuild(total, EMPTY)
-        assert after["order"] == [*range(10), 1000, *range(10, 30)]
-        stamp = (await a.read())[-1].stamp
-        assert (await a.rebuild(total, EMPTY, at=stamp))["order"] == after["order"]
-
-    run_with_logs(scenario)
+async def test_a_late_event_is_folded_in_its_place(cluster: LogHosts, /) -> None:
+    a, _, c = cluster.open(snapshot_every=5)
+    for number in range(10):
+        cluster.pass_ms(10)
+        await a.append(number)
+    cluster.cut("c")
+    await c.append(1000)
+    for number in range(10, 30):
+        cluster.pass_ms(10)
+        await a.append(number)
+    before = await a.rebuild(total, EMPTY)
+    assert before["order"] == list(range(30))
+    cluster.heal()
+    after = await a.rebuild(total, EMPTY)
+    assert after["order"] == [*range(10), 1000, *range(10, 30)]
+    stamp = (await a.read())[-1].stamp
+    assert (await a.rebuild(total, EMPTY, at=stamp))["order"] == after["order"]
 
 
-def test_a_changed_fold_is_not_fed_an_old_state() -> None:
+async def test_a_changed_fold_is_not_fed_an_old_state(cluster: LogHosts, /) -> None:
     def first(state: Any, event: Event) -> Any:
         return state + event.value
 
     def second(state: Any, event: Event) -> Any:
         return state + 10 * event.value
 
-    async def scenario(cluster: LogHosts) -> None:
-        a, _, _ = cluster.open(snapshot_every=5)
-        for _ in range(20):
-            await a.append(1)
-        assert await a.rebuild(first, 0, name="sum") == 20
-        assert await a.rebuild(second, 0, name="sum") == 200
-        assert await a.rebuild(first, 100, name="sum") == 120
-        assert await a.rebuild(first, 0, name="sum", fold_version=2) == 20
-        assert folded(a) == 80
-        assert await a.rebuild(first, 0, name="sum") == 20
-        assert folded(a) == 80, "its own one is used"
-
-    run_with_logs(scenario)
+    a, _, _ = cluster.open(snapshot_every=5)
+    for _ in range(20):
+        await a.append(1)
+    assert await a.rebuild(first, 0, name="sum") == 20
+    assert await a.rebuild(second, 0, name="sum") == 200
+    assert await a.rebuild(first, 100, name="sum") == 120
+    assert await a.rebuild(first, 0, name="sum", fold_version=2) == 20
+    assert folded(a) == 80
+    assert await a.rebuild(first, 0, name="sum") == 20
+    assert folded(a) == 80, "its own one is used"
 
 
-def test_strong_and_all_are_two_views_of_one_fold() -> None:
-    async def scenario(cluster: LogHosts) -> None:
-        a, _, _ = cluster.open(snapshot_every=2)
-        for number in range(10):
-            await a.append(number, consistency="strong" if number % 2 else "eventual")
-        assert (await a.rebuild(total, EMPTY))["order"] == list(range(10))
-        strong = await a.rebuild(total, EMPTY, level="linearizable")
-        assert strong["order"] == [1, 3, 5, 7, 9]
-
-    run_with_logs(scenario)
+async def test_strong_and_all_are_two_views_of_one_fold(cluster: LogHosts, /) -> None:
+    a, _, _ = cluster.open(snapshot_every=2)
+    for number in range(10):
+        await a.append(number, consistency="strong" if number % 2 else "eventual")
+    assert (await a.rebuild(total, EMPTY))["order"] == list(range(10))
+    strong = await a.rebuild(total, EMPTY, level="linearizable")
+    assert strong["order"] == [1, 3, 5, 7, 9]
 
 
 async def test_broken_snapshots_cost_time_and_nothing_else(cluster: LogHosts, /) -> None:
@@ -311,4 +300,4 @@ MUTANTS = [
 def test_the_scenario_notices(plant: Any, scenario: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
     with pytest.raises(AssertionError):
-        scenario()
+        run_test(scenario)

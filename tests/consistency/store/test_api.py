@@ -30,125 +30,114 @@ class Line:
     qty: int
 
 
-def test_an_eventual_update_is_durable_here_and_comes_everywhere(harness: StoreCluster) -> None:
-    async def scenario() -> None:
-        a, b, c = harness.hosts
-        name = harness.name()
-        store = a.store(name)
-        receipt = await store.put("ann", {"qty": 2}, timeout=5)
-        assert (receipt.asked, receipt.achieved, receipt.durable) == ("eventual", "eventual", True)
-        assert (receipt.term, receipt.index, receipt.replicas) == (None, None, ("a",))
-        assert receipt.dot == (a.stores.replica.actor, receipt.version.seq)
-        assert receipt.epoch == a.stores.request_handler.plane.epoch >= 1
-        assert await store.get("ann") == {"qty": 2}
-        await everywhere((b, c), name, "ann", {"qty": 2})
-        assert await b.store(name).get("ann") == {"qty": 2}
-        assert await b.store(name).get("ann", type=Line) == Line(2)
-        with pytest.raises(WrongType, match="'ann' is not a valid int"):
-            await b.store(name).get("ann", type=int)
-        entry = await c.store(name).get_entry("ann")
-        assert entry.version == receipt.version
-        assert (entry.exists, entry.type, entry.level, entry.degraded) == (
-            True,
-            "register",
-            "local",
-            False,
-        )
-        held = await store.put("ann", {"qty": 3}, wait_for=3)
-        assert set(held.replicas) == {"a", "b", "c"}
-        await store.delete("ann")
-        await everywhere((a, b, c), name, "ann", None)
-        assert await store.get("ann", default=7) == 7
-        assert (await store.get_entry("nobody")).version is None
-        assert str(receipt).startswith("<Receipt eventual (asked eventual), version=(")
-
-    harness.run(scenario())
-
-
-def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(
+async def test_an_eventual_update_is_durable_here_and_comes_everywhere(
     harness: StoreCluster,
 ) -> None:
-    async def scenario() -> None:
-        a, b, c = harness.hosts
-        name = harness.name()
-        store = a.store(name, consistency="strong")
-        receipt = await store.put("ann", 1)
-        assert receipt.achieved == "strong"
-        assert (receipt.term or 0) > 0
-        assert (receipt.index or 0) > 0
-        assert receipt.version[:2] == (0, 1)
-        assert "a" in receipt.replicas
-        for host in (b, c):
-            assert await host.store(name).get("ann", level="linearizable") == 1
-        updates = [
-            h.store(name).update("ann", lambda v: v + 1, consistency="strong")
-            for h in (a, b, c)
-            for _ in range(5)
-        ]
-        versions = {receipt.version.seq for receipt in await asyncio.gather(*updates)}
-        assert versions == set(range(2, 17)), "each has its own place"
-        assert await b.store(name).get("ann", level="linearizable") == 16
-        entry = await c.store(name).get_entry("ann", level="linearizable")
-        assert entry.version is not None
-        await b.store(name).cas("ann", "new", version=entry.version.seq)
-        with pytest.raises(Refused, match="has version 17"):
-            await c.store(name).cas("ann", "late", version=entry.version.seq)
-        await store.delete("ann")
-        assert await b.store(name).get("ann", level="linearizable") is None
-        with pytest.raises(Refused):
-            await store.cas("ann", 1, version=3)
-        assert (await store.cas("ann", "again", version=0)).version.seq == 19
-        with pytest.raises(Refused):
-            await store.cas("ann", 1, version=0)
-
-    harness.run(scenario())
+    a, b, c = harness.hosts
+    name = harness.name()
+    store = a.store(name)
+    receipt = await store.put("ann", {"qty": 2}, timeout=5)
+    assert (receipt.asked, receipt.achieved, receipt.durable) == ("eventual", "eventual", True)
+    assert (receipt.term, receipt.index, receipt.replicas) == (None, None, ("a",))
+    assert receipt.dot == (a.stores.replica.actor, receipt.version.seq)
+    assert receipt.epoch == a.stores.request_handler.plane.epoch >= 1
+    assert await store.get("ann") == {"qty": 2}
+    await everywhere((b, c), name, "ann", {"qty": 2})
+    assert await b.store(name).get("ann") == {"qty": 2}
+    assert await b.store(name).get("ann", type=Line) == Line(2)
+    with pytest.raises(WrongType, match="'ann' is not a valid int"):
+        await b.store(name).get("ann", type=int)
+    entry = await c.store(name).get_entry("ann")
+    assert entry.version == receipt.version
+    assert (entry.exists, entry.type, entry.level, entry.degraded) == (
+        True,
+        "register",
+        "local",
+        False,
+    )
+    held = await store.put("ann", {"qty": 3}, wait_for=3)
+    assert set(held.replicas) == {"a", "b", "c"}
+    await store.delete("ann")
+    await everywhere((a, b, c), name, "ann", None)
+    assert await store.get("ann", default=7) == 7
+    assert (await store.get_entry("nobody")).version is None
+    assert str(receipt).startswith("<Receipt eventual (asked eventual), version=(")
 
 
-def test_mixed_levels_on_one_key(harness: StoreCluster) -> None:
+async def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(
+    harness: StoreCluster,
+) -> None:
+    a, b, c = harness.hosts
+    name = harness.name()
+    store = a.store(name, consistency="strong")
+    receipt = await store.put("ann", 1)
+    assert receipt.achieved == "strong"
+    assert (receipt.term or 0) > 0
+    assert (receipt.index or 0) > 0
+    assert receipt.version[:2] == (0, 1)
+    assert "a" in receipt.replicas
+    for host in (b, c):
+        assert await host.store(name).get("ann", level="linearizable") == 1
+    updates = [
+        h.store(name).update("ann", lambda v: v + 1, consistency="strong")
+        for h in (a, b, c)
+        for _ in range(5)
+    ]
+    versions = {receipt.version.seq for receipt in await asyncio.gather(*updates)}
+    assert versions == set(range(2, 17)), "each has its own place"
+    assert await b.store(name).get("ann", level="linearizable") == 16
+    entry = await c.store(name).get_entry("ann", level="linearizable")
+    assert entry.version is not None
+    await b.store(name).cas("ann", "new", version=entry.version.seq)
+    with pytest.raises(Refused, match="has version 17"):
+        await c.store(name).cas("ann", "late", version=entry.version.seq)
+    await store.delete("ann")
+    assert await b.store(name).get("ann", level="linearizable") is None
+    with pytest.raises(Refused):
+        await store.cas("ann", 1, version=3)
+    assert (await store.cas("ann", "again", version=0)).version.seq == 19
+    with pytest.raises(Refused):
+        await store.cas("ann", 1, version=0)
+
+
+async def test_mixed_levels_on_one_key(harness: StoreCluster) -> None:
     """A local read shows the newer, a strong read the strong, promote brings them together."""
-
-    async def scenario() -> None:
-        a, b, c = harness.hosts
-        name = harness.name()
-        store, other = a.store(name), b.store(name)
-        await store.put("ann", "strong", consistency="strong")
-        await store.put("ann", "local")
-        assert await store.get("ann") == "local"
-        assert await store.get("ann", level="linearizable") == "strong"
-        await everywhere((b, c), name, "ann", "local")
-        strong = await other.put("ann", "stronger", consistency="strong")
-        assert await other.get("ann") == "stronger", "later than all that was seen here"
-        await everywhere((a, c), name, "ann", "stronger")
-        promoted = await store.promote("ann")
-        assert promoted.version == strong.version, "the group had the newest already"
-        await store.update("ann", lambda v: v + "!")
-        promoted = await store.promote("ann")
-        assert promoted.version.seq == strong.version.seq + 1
-        assert await c.store(name).get("ann", level="linearizable") == "stronger!"
-        await other.delete("ann", consistency="strong")
-        await everywhere((a, b, c), name, "ann", None)
-        await everywhere((a,), name, "ann", None)
-        await store.put("ann", "back")
-        assert await store.get("ann") == "back"
-        assert await store.get("ann", level="linearizable", default="gone") == "gone"
-        assert await store.keys() == ["ann"]
-
-    harness.run(scenario())
+    a, b, c = harness.hosts
+    name = harness.name()
+    store, other = a.store(name), b.store(name)
+    await store.put("ann", "strong", consistency="strong")
+    await store.put("ann", "local")
+    assert await store.get("ann") == "local"
+    assert await store.get("ann", level="linearizable") == "strong"
+    await everywhere((b, c), name, "ann", "local")
+    strong = await other.put("ann", "stronger", consistency="strong")
+    assert await other.get("ann") == "stronger", "later than all that was seen here"
+    await everywhere((a, c), name, "ann", "stronger")
+    promoted = await store.promote("ann")
+    assert promoted.version == strong.version, "the group had the newest already"
+    await store.update("ann", lambda v: v + "!")
+    promoted = await store.promote("ann")
+    assert promoted.version.seq == strong.version.seq + 1
+    assert await c.store(name).get("ann", level="linearizable") == "stronger!"
+    await other.delete("ann", consistency="strong")
+    await everywhere((a, b, c), name, "ann", None)
+    await everywhere((a,), name, "ann", None)
+    await store.put("ann", "back")
+    assert await store.get("ann") == "back"
+    assert await store.get("ann", level="linearizable", default="gone") == "gone"
+    assert await store.keys() == ["ann"]
 
 
-def test_bounded_reads_hold_what_was_acknowledged_before(harness: StoreCluster) -> None:
-    async def scenario() -> None:
-        a, b, _ = harness.hosts
-        name = harness.name()
-        store, other = a.store(name), b.store(name)
-        for n in range(20):
-            await store.put("n", n)
-            assert await other.get("n", level=bounded(versions=0), timeout=5) == n
-        await store.put("n", "strong", consistency="strong")
-        assert await other.get("n", level=bounded(ms=1), timeout=5) == "strong"
-        assert await other.get("n", level=bounded(ms=60_000, versions=1_000_000)) == "strong"
-
-    harness.run(scenario())
+async def test_bounded_reads_hold_what_was_acknowledged_before(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
+    store, other = a.store(name), b.store(name)
+    for n in range(20):
+        await store.put("n", n)
+        assert await other.get("n", level=bounded(versions=0), timeout=5) == n
+    await store.put("n", "strong", consistency="strong")
+    assert await other.get("n", level=bounded(ms=1), timeout=5) == "strong"
+    assert await other.get("n", level=bounded(ms=60_000, versions=1_000_000)) == "strong"
 
 
 async def test_volatile_updates_are_reported_as_volatile(harness: StoreCluster) -> None:
@@ -161,34 +150,7 @@ async def test_volatile_updates_are_reported_as_volatile(harness: StoreCluster) 
     assert not (await a.store(store.name).put("k", 3, durable=False)).durable
 
 
-def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
-    async def scenario() -> None:
-        a, b, c = harness.hosts
-        for resolver, merge in (("lww", None), ("siblings", None), ("merge", semantic_merge)):
-            name = harness.name()
-            stores = [h.store(name, resolver=resolver, merge=merge) for h in (a, b, c)]
-            await stores[0].put("warm", 1, wait_for=3)
-            for store in stores:
-                await store.get("warm")
-            values = [{"qty": n, h.id: True} for n, h in enumerate((a, b, c))]
-            await asyncio.gather(
-                *(s.put("k", v, wait_for=3) for s, v in zip(stores, values, strict=True))
-            )
-            shown = [await store.siblings("k") for store in stores]
-            assert shown[0] == shown[1] == shown[2]
-            if resolver == "lww":
-                assert [await store.get("k") for store in stores] == [shown[0][0]] * 3
-            elif resolver == "merge":
-                wanted = {"qty": 2, "a": True, "b": True, "c": True}
-                assert [await store.get("k") for store in stores] == [wanted] * 3
-                await stores[0].update("k", lambda v: {**v, "qty": 9}, wait_for=3)
-                assert await stores[2].siblings("k") == [{**wanted, "qty": 9}]
-            else:
-                await resolve(stores, values)
-            feed = [row async for row in stores[0].conflicts(follow=False)]
-            assert {row.key for row in feed} == {"k"}
-            assert all(row.losers for row in feed)
-
+async def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
     async def resolve(stores: list[quorate.Store], values: list[Any]) -> None:
         with pytest.raises(Siblings, match="3 concurrent values") as raised:
             await stores[1].get("k")
@@ -207,7 +169,31 @@ def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
         await stores[1].put("k", "one", wait_for=3)
         assert await stores[0].get("k") == "one"
 
-    harness.run(scenario())
+    a, b, c = harness.hosts
+    for resolver, merge in (("lww", None), ("siblings", None), ("merge", semantic_merge)):
+        name = harness.name()
+        stores = [h.store(name, resolver=resolver, merge=merge) for h in (a, b, c)]
+        await stores[0].put("warm", 1, wait_for=3)
+        for store in stores:
+            await store.get("warm")
+        values = [{"qty": n, h.id: True} for n, h in enumerate((a, b, c))]
+        await asyncio.gather(
+            *(s.put("k", v, wait_for=3) for s, v in zip(stores, values, strict=True))
+        )
+        shown = [await store.siblings("k") for store in stores]
+        assert shown[0] == shown[1] == shown[2]
+        if resolver == "lww":
+            assert [await store.get("k") for store in stores] == [shown[0][0]] * 3
+        elif resolver == "merge":
+            wanted = {"qty": 2, "a": True, "b": True, "c": True}
+            assert [await store.get("k") for store in stores] == [wanted] * 3
+            await stores[0].update("k", lambda v: {**v, "qty": 9}, wait_for=3)
+            assert await stores[2].siblings("k") == [{**wanted, "qty": 9}]
+        else:
+            await resolve(stores, values)
+        feed = [row async for row in stores[0].conflicts(follow=False)]
+        assert {row.key for row in feed} == {"k"}
+        assert all(row.losers for row in feed)
 
 
 async def test_the_conflict_feed_is_followed_and_resumed(harness: StoreCluster) -> None:
@@ -304,36 +290,32 @@ async def test_changes_are_heard(harness: StoreCluster) -> None:
     assert len(heard) == 1
 
 
-def test_a_type_is_never_changed(harness: StoreCluster) -> None:
-
-    async def scenario() -> None:
-        a, b, _ = harness.hosts
-        name = harness.name()
-        store = a.store(name)
-        await store.put("plain", 1, wait_for=3)
-        await store.put("strong", 1, consistency="strong")
-        await store.pn_counter("count").increment(wait_for=3)
-        for host in (a, b):
-            store = host.store(name)
-            for work, text in (
-                (store.pn_counter("plain").increment(), "is a register, not a pn_counter"),
-                (store.pn_counter("strong").increment(), "strongly written plain value"),
-                (store.or_set("count").add(1), "is a pn_counter, not a or_set"),
-                (store.put("count", 1), "is a pn_counter"),
-                (store.put("count", 1, consistency="strong"), "is a pn_counter"),
-                (store.update("count", lambda v: v), "is a pn_counter"),
-                (store.promote("count"), "is a pn_counter"),
-                (store.or_set("count").value(), "is a pn_counter, not a or_set"),
-                (store.pn_counter("plain").value(), "is a register, not a pn_counter"),
-            ):
-                if host is b and "strongly" in text:
-                    await store.get("strong", level="linearizable")
-                with pytest.raises(WrongType, match=text):
-                    await work
-        assert await store.get("plain") == 1
-        assert await store.pn_counter("count").value() == 1
-
-    harness.run(scenario())
+async def test_a_type_is_never_changed(harness: StoreCluster) -> None:
+    a, b, _ = harness.hosts
+    name = harness.name()
+    store = a.store(name)
+    await store.put("plain", 1, wait_for=3)
+    await store.put("strong", 1, consistency="strong")
+    await store.pn_counter("count").increment(wait_for=3)
+    for host in (a, b):
+        store = host.store(name)
+        for work, text in (
+            (store.pn_counter("plain").increment(), "is a register, not a pn_counter"),
+            (store.pn_counter("strong").increment(), "strongly written plain value"),
+            (store.or_set("count").add(1), "is a pn_counter, not a or_set"),
+            (store.put("count", 1), "is a pn_counter"),
+            (store.put("count", 1, consistency="strong"), "is a pn_counter"),
+            (store.update("count", lambda v: v), "is a pn_counter"),
+            (store.promote("count"), "is a pn_counter"),
+            (store.or_set("count").value(), "is a pn_counter, not a or_set"),
+            (store.pn_counter("plain").value(), "is a register, not a pn_counter"),
+        ):
+            if host is b and "strongly" in text:
+                await store.get("strong", level="linearizable")
+            with pytest.raises(WrongType, match=text):
+                await work
+    assert await store.get("plain") == 1
+    assert await store.pn_counter("count").value() == 1
 
 
 def test_names_are_imported() -> None:

@@ -166,29 +166,27 @@ async def test_more_hosts_than_there_are(harness: StoreCluster) -> None:
     assert await store.get("k") is None
 
 
-def test_too_much_in_memory_is_refused_not_kept() -> None:
+@pytest.mark.runner(run=run_scenario)
+async def test_too_much_in_memory_is_refused_not_kept() -> None:
     """Alone: what others still had to take of it would make their next updates late."""
-
-    async def scenario() -> None:
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            a = cluster.hosts["a"]
-            store = a.store("s", durable=False)
-            await store.put("k", 0)
-            value = bytes(1 << 19)
-            with pytest.raises(Overloaded, match="slow down") as raised:
-                for n in range(400):
-                    store_now(store, n, value)
-            assert raised.value.outcome == "not_applied"
-            await until(a, lambda: not a.stores.replica.writer.unsynced_bytes)
-            await store.put("k", 1, durable=True)
-            for n in range(200):
-                await store.delete(f"big{n}")
 
     def store_now(store: Any, n: int, value: bytes) -> None:
         work = store._replica.put(store.name, f"big{n}", value)
         assert work.seq
 
-    run_scenario(scenario())
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        a = cluster.hosts["a"]
+        store = a.store("s", durable=False)
+        await store.put("k", 0)
+        value = bytes(1 << 19)
+        with pytest.raises(Overloaded, match="slow down") as raised:
+            for n in range(400):
+                store_now(store, n, value)
+        assert raised.value.outcome == "not_applied"
+        await until(a, lambda: not a.stores.replica.writer.unsynced_bytes)
+        await store.put("k", 1, durable=True)
+        for n in range(200):
+            await store.delete(f"big{n}")
 
 
 @pytest.mark.runner(run=run_real)

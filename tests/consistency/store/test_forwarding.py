@@ -24,47 +24,10 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.wire.ports import free_addresses
 from tests.consistency.store.conftest import cut, heal, until
 from tests.consistency.store.support import key_not_of, owners, settled
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
-def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(5, **FAST) as cluster:
-            hosts = list(cluster.hosts.values())
-            a = hosts[0]
-            stores = {host.id: host.store("s", resolver="siblings") for host in hosts}
-            await stores["a"].put("warm", 1)
-            await settled(hosts, 5)
-            key = key_not_of(a, "s")
-            own = owners(a, "s", key)
-            receipt = await stores["a"].put(key, 1)
-            assert set(receipt.replicas) <= set(own)
-            assert receipt.version.actor == cluster.hosts[receipt.replicas[0]].stores.replica.actor
-            assert await stores["a"].get(key, session=a.session(receipt.token)) == 1
-            entry = await stores["a"].get_entry(key)
-            assert entry.host in own
-            held = await stores["a"].put(key, 2, wait_for=3)
-            assert set(held.replicas) == set(own)
-            for host in hosts:
-                assert await stores[host.id].get(key) == 2
-                assert await stores[host.id].get(key, level=bounded(ms=500), timeout=5) == 2
-            updated = await stores["a"].update(key, lambda v: v + 1)
-            assert updated.replicas == ("a",), "made here, on what an owner had"
-            assert await stores["b"].get(key, session=hosts[1].session(updated.token)) == 3
-            async with a.session() as s:
-                for n in range(5):
-                    await stores["abcde"[n]].update(key, lambda v: v + 1, session=s)
-                assert await stores["c"].get(key, session=s) == 8
-            counter = key_not_of(a, "s") + "-count"
-            await asyncio.gather(
-                *(s.pn_counter(counter).increment(wait_for=2) for s in stores.values())
-            )
-            assert await stores["a"].pn_counter(counter).value(level=bounded(versions=0)) == 5
-            await stores["a"].promote(key)
-            assert await stores["e"].get(key, level="linearizable") == 8
-            assert set(await stores["d"].keys()) == {"warm", key, counter}
-            await errors_keep_their_class(stores, a, key, counter)
-
+async def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
     async def errors_keep_their_class(
         stores: dict[str, Store], a: Host, key: str, counter: str
     ) -> None:
@@ -79,7 +42,41 @@ def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
                 "a", "store.read", ["s", key, ["local"], [], 0, 0, 100], 1.0
             )
 
-    run_scenario(scenario())
+    async with VirtualCluster.local(5, **FAST) as cluster:
+        hosts = list(cluster.hosts.values())
+        a = hosts[0]
+        stores = {host.id: host.store("s", resolver="siblings") for host in hosts}
+        await stores["a"].put("warm", 1)
+        await settled(hosts, 5)
+        key = key_not_of(a, "s")
+        own = owners(a, "s", key)
+        receipt = await stores["a"].put(key, 1)
+        assert set(receipt.replicas) <= set(own)
+        assert receipt.version.actor == cluster.hosts[receipt.replicas[0]].stores.replica.actor
+        assert await stores["a"].get(key, session=a.session(receipt.token)) == 1
+        entry = await stores["a"].get_entry(key)
+        assert entry.host in own
+        held = await stores["a"].put(key, 2, wait_for=3)
+        assert set(held.replicas) == set(own)
+        for host in hosts:
+            assert await stores[host.id].get(key) == 2
+            assert await stores[host.id].get(key, level=bounded(ms=500), timeout=5) == 2
+        updated = await stores["a"].update(key, lambda v: v + 1)
+        assert updated.replicas == ("a",), "made here, on what an owner had"
+        assert await stores["b"].get(key, session=hosts[1].session(updated.token)) == 3
+        async with a.session() as s:
+            for n in range(5):
+                await stores["abcde"[n]].update(key, lambda v: v + 1, session=s)
+            assert await stores["c"].get(key, session=s) == 8
+        counter = key_not_of(a, "s") + "-count"
+        await asyncio.gather(
+            *(s.pn_counter(counter).increment(wait_for=2) for s in stores.values())
+        )
+        assert await stores["a"].pn_counter(counter).value(level=bounded(versions=0)) == 5
+        await stores["a"].promote(key)
+        assert await stores["e"].get(key, level="linearizable") == 8
+        assert set(await stores["d"].keys()) == {"warm", key, counter}
+        await errors_keep_their_class(stores, a, key, counter)
 
 
 def asked(host: Host) -> object:

@@ -28,25 +28,22 @@ async def shown(harness: StoreCluster, name: str, handle: Handle, value: Any) ->
             seen = await twin.value()
 
 
-def test_counters_and_flags(harness: StoreCluster) -> None:
-    async def scenario() -> None:
-        name = harness.name()
-        stores = [host.store(name) for host in harness.hosts]
-        assert await stores[0].pn_counter("likes").value() == 0
-        assert await stores[0].flag("on").value() is False
-        await asyncio.gather(*(s.pn_counter("likes").increment(3) for s in stores))
-        await stores[1].pn_counter("likes").decrement()
-        await asyncio.gather(*(s.g_counter("views").increment() for s in stores))
-        await stores[2].flag("on").enable()
-        await shown(harness, name, stores[0].pn_counter("likes"), 8)
-        await shown(harness, name, stores[0].g_counter("views"), 3)
-        await shown(harness, name, stores[0].flag("on"), True)
-        await stores[0].flag("on").disable()
-        await stores[0].delete("likes")
-        await shown(harness, name, stores[0].flag("on"), False)
-        await shown(harness, name, stores[0].pn_counter("likes"), 0)
-
-    harness.run(scenario())
+async def test_counters_and_flags(harness: StoreCluster) -> None:
+    name = harness.name()
+    stores = [host.store(name) for host in harness.hosts]
+    assert await stores[0].pn_counter("likes").value() == 0
+    assert await stores[0].flag("on").value() is False
+    await asyncio.gather(*(s.pn_counter("likes").increment(3) for s in stores))
+    await stores[1].pn_counter("likes").decrement()
+    await asyncio.gather(*(s.g_counter("views").increment() for s in stores))
+    await stores[2].flag("on").enable()
+    await shown(harness, name, stores[0].pn_counter("likes"), 8)
+    await shown(harness, name, stores[0].g_counter("views"), 3)
+    await shown(harness, name, stores[0].flag("on"), True)
+    await stores[0].flag("on").disable()
+    await stores[0].delete("likes")
+    await shown(harness, name, stores[0].flag("on"), False)
+    await shown(harness, name, stores[0].pn_counter("likes"), 0)
 
 
 async def test_sets_and_registers(harness: StoreCluster) -> None:

@@ -53,26 +53,23 @@ async def test_everything_is_there_after_a_restart(tmp_path: Path) -> None:
     assert actor
 
 
-def test_a_killed_host_keeps_what_it_acknowledged(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        host = Host.open(tmp_path / "a", **FAST)
-        await host.start()
-        store = host.store("s")
-        first = await store.put("warm", 0)
-        for n in range(50):
-            await store.put(f"k{n}", n)
-        flying = [asyncio.ensure_future(store.put("late", n)) for n in range(5)]
-        await asyncio.sleep(0)
-        await host.kill()
-        await asyncio.gather(*flying, return_exceptions=True)
-        async with Host.open(tmp_path / "a", **FAST) as again:
-            store = again.store("s")
-            assert [await store.get(f"k{n}") for n in range(50)] == list(range(50))
-            after = await store.put("warm", 1)
-            assert after.version.actor == first.version.actor
-            assert after.version.seq > first.version.seq + 50
-
-    run_real(scenario())
+async def test_a_killed_host_keeps_what_it_acknowledged(tmp_path: Path) -> None:
+    host = Host.open(tmp_path / "a", **FAST)
+    await host.start()
+    store = host.store("s")
+    first = await store.put("warm", 0)
+    for n in range(50):
+        await store.put(f"k{n}", n)
+    flying = [asyncio.ensure_future(store.put("late", n)) for n in range(5)]
+    await asyncio.sleep(0)
+    await host.kill()
+    await asyncio.gather(*flying, return_exceptions=True)
+    async with Host.open(tmp_path / "a", **FAST) as again:
+        store = again.store("s")
+        assert [await store.get(f"k{n}") for n in range(50)] == list(range(50))
+        after = await store.put("warm", 1)
+        assert after.version.actor == first.version.actor
+        assert after.version.seq > first.version.seq + 50
 
 
 async def test_a_host_that_may_have_lost_updates_is_another_actor(tmp_path: Path) -> None:

@@ -16,27 +16,25 @@ from tests.consistency.store.conftest import StoreCluster, cut, everywhere, heal
 from tests.scenarios import FAST, run_scenario
 
 
-def test_a_session_reads_its_writes_on_every_host(harness: StoreCluster) -> None:
-    async def scenario() -> None:
-        a, b, c = harness.hosts
-        name = harness.name()
-        stores = {host.id: host.store(name) for host in harness.hosts}
-        async with a.session() as s:
-            for n in range(30):
-                writer, reader = (a, b, c)[n % 3], (a, b, c)[(n + 1) % 3]
-                receipt = await stores[writer.id].put(f"k{n % 4}", n, session=s)
-                assert receipt.achieved == "session"
-                assert await stores[reader.id].get(f"k{n % 4}", session=s) == n
-                await stores[reader.id].update("sum", lambda v: v + 1, default=0, session=s)
-            assert await stores["a"].get("sum", session=s) == 30
-            await stores["a"].put("strong", 1, consistency="strong", session=s)
-            assert await stores["b"].get("strong", session=s) == 1
-            token = s.token
-        other = c.session(token)
-        assert other.past == s.past
-        assert await stores["c"].get("k1", session=other) == 29
-
-    harness.run(scenario())
+@pytest.mark.runner(fixture="harness")
+async def test_a_session_reads_its_writes_on_every_host(harness: StoreCluster) -> None:
+    a, b, c = harness.hosts
+    name = harness.name()
+    stores = {host.id: host.store(name) for host in harness.hosts}
+    async with a.session() as s:
+        for n in range(30):
+            writer, reader = (a, b, c)[n % 3], (a, b, c)[(n + 1) % 3]
+            receipt = await stores[writer.id].put(f"k{n % 4}", n, session=s)
+            assert receipt.achieved == "session"
+            assert await stores[reader.id].get(f"k{n % 4}", session=s) == n
+            await stores[reader.id].update("sum", lambda v: v + 1, default=0, session=s)
+        assert await stores["a"].get("sum", session=s) == 30
+        await stores["a"].put("strong", 1, consistency="strong", session=s)
+        assert await stores["b"].get("strong", session=s) == 1
+        token = s.token
+    other = c.session(token)
+    assert other.past == s.past
+    assert await stores["c"].get("k1", session=other) == 29
 
 
 @pytest.mark.runner(fixture="harness")
@@ -103,34 +101,30 @@ def test_tokens_of_others_and_made_up_ones_are_refused(harness: StoreCluster) ->
     run_scenario(elsewhere())
 
 
-def test_a_lagging_host_waits_forwards_or_refuses_and_never_goes_back() -> None:
+async def test_a_lagging_host_waits_forwards_or_refuses_and_never_goes_back() -> None:
     """The host the session moves to is behind: pushes to it are lost for a while."""
-
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, c = cluster.hosts.values()
-            stores = {host.id: host.store("s") for host in (a, b, c)}
-            await stores["a"].put("k", "old", wait_for=3)
-            await stores["c"].get("k")
-            drop_pushes(c)
-            receipt = await stores["a"].put("k", "new", wait_for=2, timeout=5)
-            session = c.session(receipt.token)
-            assert await stores["c"].get("k") == "old", "c has not heard of it"
-            entry = await stores["c"].get_entry("k", session=session)
-            assert (entry.value, entry.host in "ab") == ("new", True), "asked an owner that has it"
-            cut(c, (a, b))
-            await until(c, lambda: not c.mesh.is_up("a") and not c.mesh.is_up("b"))
-            with pytest.raises(StaleReplica, match="nothing older was served"):
-                await stores["c"].get("k", session=session, timeout=0.3)
-            with pytest.raises(StaleReplica, match="nothing was written"):
-                await stores["c"].put("k2", 1, session=session, timeout=0.3)
-            assert await stores["c"].get("k") == "old", "a local read still answers"
-            undrop_pushes(c)
-            reading = asyncio.ensure_future(stores["c"].get("k", session=session, timeout=10))
-            heal(c, (a, b))
-            assert await reading == "new", "it waited"
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        stores = {host.id: host.store("s") for host in (a, b, c)}
+        await stores["a"].put("k", "old", wait_for=3)
+        await stores["c"].get("k")
+        drop_pushes(c)
+        receipt = await stores["a"].put("k", "new", wait_for=2, timeout=5)
+        session = c.session(receipt.token)
+        assert await stores["c"].get("k") == "old", "c has not heard of it"
+        entry = await stores["c"].get_entry("k", session=session)
+        assert (entry.value, entry.host in "ab") == ("new", True), "asked an owner that has it"
+        cut(c, (a, b))
+        await until(c, lambda: not c.mesh.is_up("a") and not c.mesh.is_up("b"))
+        with pytest.raises(StaleReplica, match="nothing older was served"):
+            await stores["c"].get("k", session=session, timeout=0.3)
+        with pytest.raises(StaleReplica, match="nothing was written"):
+            await stores["c"].put("k2", 1, session=session, timeout=0.3)
+        assert await stores["c"].get("k") == "old", "a local read still answers"
+        undrop_pushes(c)
+        reading = asyncio.ensure_future(stores["c"].get("k", session=session, timeout=10))
+        heal(c, (a, b))
+        assert await reading == "new", "it waited"
 
 
 async def test_a_read_from_another_host_becomes_part_of_the_session() -> None:
@@ -232,64 +226,54 @@ async def test_a_covered_session_is_checked_again_after_it_sees_more(
                 await stores["c"].get("k", session=s, timeout=0.3)
 
 
-def test_a_session_outlives_its_host() -> None:
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, c = cluster.hosts.values()
-            async with a.session() as s:
-                await a.store("s").put("k", 1, session=s, wait_for=2)
-                await a.store("s").put("k", 2, consistency="strong", session=s)
-                await a.store("s").put("k", 3, session=s, wait_for=2)
-                token = s.token
-            await cluster.kill(a)
-            for host in (b, c):
-                assert await host.store("s").get("k", session=host.session(token), timeout=10) == 3
-            again = await cluster.restart("a")
-            assert await again.store("s").get("k", session=again.session(token), timeout=10) == 3
-            receipt = await again.store("s").put("k", 4)
-            assert receipt.version.actor == a.stores.replica.actor, "the same data folder"
-
-    run_scenario(scenario())
+async def test_a_session_outlives_its_host() -> None:
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        async with a.session() as s:
+            await a.store("s").put("k", 1, session=s, wait_for=2)
+            await a.store("s").put("k", 2, consistency="strong", session=s)
+            await a.store("s").put("k", 3, session=s, wait_for=2)
+            token = s.token
+        await cluster.kill(a)
+        for host in (b, c):
+            assert await host.store("s").get("k", session=host.session(token), timeout=10) == 3
+        again = await cluster.restart("a")
+        assert await again.store("s").get("k", session=again.session(token), timeout=10) == 3
+        receipt = await again.store("s").put("k", 4)
+        assert receipt.version.actor == a.stores.replica.actor, "the same data folder"
 
 
-def test_readers_see_the_causal_dependencies_of_a_write(harness: StoreCluster) -> None:
+@pytest.mark.runner(fixture="harness")
+async def test_readers_see_the_causal_dependencies_of_a_write(harness: StoreCluster) -> None:
     """Writes follow reads: whoever reads the answer must also see the question."""
-
-    async def scenario() -> None:
-        a, b, c = harness.hosts
-        name = harness.name()
-        await a.store(name).put("question", "?", wait_for=3)
-        await everywhere((a, b, c), name, "question", "?")
-        async with b.session() as s:
-            await b.store(name).get("question", session=s)
-            await b.store(name).put("answer", "!", session=s, wait_for=3)
-        async with c.session() as reader:
-            assert await c.store(name).get("answer", session=reader) == "!"
-            seen = dict(reader.vector)
-        assert set(seen) >= {a.stores.replica.actor, b.stores.replica.actor}
-
-    harness.run(scenario())
+    a, b, c = harness.hosts
+    name = harness.name()
+    await a.store(name).put("question", "?", wait_for=3)
+    await everywhere((a, b, c), name, "question", "?")
+    async with b.session() as s:
+        await b.store(name).get("question", session=s)
+        await b.store(name).put("answer", "!", session=s, wait_for=3)
+    async with c.session() as reader:
+        assert await c.store(name).get("answer", session=reader) == "!"
+        seen = dict(reader.vector)
+    assert set(seen) >= {a.stores.replica.actor, b.stores.replica.actor}
 
 
-def test_a_session_without_its_past_would_be_found() -> None:
+async def test_a_session_without_its_past_would_be_found() -> None:
     """Injected bug: a host assumes that it covers every session, and serves stale data. The
     scenario above detects this.
     """
-
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            _, _, c = cluster.hosts.values()
-            stores = {host.id: host.store("s") for host in cluster.hosts.values()}
-            await stores["a"].put("k", "old", wait_for=3)
-            await stores["c"].get("k")
-            drop_pushes(c)
-            receipt = await stores["a"].put("k", "new", wait_for=2)
-            covers = Keyspace.covers
-            Keyspace.covers = lambda self, past: True  # type: ignore[method-assign]
-            try:
-                session = c.session(receipt.token)
-                assert await stores["c"].get("k", session=session) == "old", "went back in time"
-            finally:
-                Keyspace.covers = covers  # type: ignore[method-assign]
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        _, _, c = cluster.hosts.values()
+        stores = {host.id: host.store("s") for host in cluster.hosts.values()}
+        await stores["a"].put("k", "old", wait_for=3)
+        await stores["c"].get("k")
+        drop_pushes(c)
+        receipt = await stores["a"].put("k", "new", wait_for=2)
+        covers = Keyspace.covers
+        Keyspace.covers = lambda self, past: True  # type: ignore[method-assign]
+        try:
+            session = c.session(receipt.token)
+            assert await stores["c"].get("k", session=session) == "old", "went back in time"
+        finally:
+            Keyspace.covers = covers  # type: ignore[method-assign]

@@ -136,55 +136,49 @@ def _few(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(AgentDeaths, "__init__", with_few)
 
 
-def test_a_stop_that_is_too_much_for_one_command_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stop_that_is_too_much_for_one_command_goes_on(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     _few(monkeypatch)
-
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            c = mini.hosts["c"]
-            bindings = Bindings(c.group)
-            await bindings.start("boss", "K")
-            for at in range(20):
-                await bindings.start(f"w{at:02}", "K", owners=["agent:boss"])
-            assert await bindings.stop("boss") == 21
-            assert c.machine.agents_count() == 0 and c.machine.agents_dying == 0
-
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        c = mini.hosts["c"]
+        bindings = Bindings(c.group)
+        await bindings.start("boss", "K")
+        for at in range(20):
+            await bindings.start(f"w{at:02}", "K", owners=["agent:boss"])
+        assert await bindings.stop("boss") == 21
+        assert c.machine.agents_count() == 0 and c.machine.agents_dying == 0
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
-def test_the_leader_goes_on_with_what_a_lease_left(
+async def test_the_leader_goes_on_with_what_a_lease_left(
     monkeypatch: pytest.MonkeyPatch, new_leader: bool
 ) -> None:
     _few(monkeypatch)
-
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            b = mini.hosts["b"]
-            bindings = Bindings(b.group)
-            lease = await b.leases.grant(2)
-            for at in range(20):
-                await bindings.start(f"w{at:02}", "K", owners=[f"lease:{lease.id}"])
-            if new_leader:
-                mini.leader = None  # what follows is lost, so nobody sweeps
-                revoked = mini.hosts["a"].machine.applied_index + 1
-                batch = commands.encode_batch(
-                    9,
-                    0,
-                    [(1, *commands.open_session(revoked)), (2, *commands.lease_revoke(lease.id))],
-                )
-                mini.log.append((mini.term, batch))
-                for host in mini.hosts.values():
-                    host.keeper.stop() if host.name == "a" else None
-                    host.catch_up()
-                assert b.machine.agents_dying > 0
-                mini.lead("c")
-            else:
-                await lease.revoke()
-            await mini.pass_time(1)
-            assert b.machine.agents_count() == 0 and b.machine.agents_dying == 0
-
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        b = mini.hosts["b"]
+        bindings = Bindings(b.group)
+        lease = await b.leases.grant(2)
+        for at in range(20):
+            await bindings.start(f"w{at:02}", "K", owners=[f"lease:{lease.id}"])
+        if new_leader:
+            mini.leader = None  # what follows is lost, so nobody sweeps
+            revoked = mini.hosts["a"].machine.applied_index + 1
+            batch = commands.encode_batch(
+                9,
+                0,
+                [(1, *commands.open_session(revoked)), (2, *commands.lease_revoke(lease.id))],
+            )
+            mini.log.append((mini.term, batch))
+            for host in mini.hosts.values():
+                host.keeper.stop() if host.name == "a" else None
+                host.catch_up()
+            assert b.machine.agents_dying > 0
+            mini.lead("c")
+        else:
+            await lease.revoke()
+        await mini.pass_time(1)
+        assert b.machine.agents_count() == 0 and b.machine.agents_dying == 0
 
 
 async def test_commits_of_one_turn_of_the_loop_are_one_entry() -> None:

@@ -115,7 +115,7 @@ async def test_a_lease_survives_a_change_of_the_leader() -> None:
 
 
 @pytest.mark.parametrize("injected", [False, True])
-def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
+async def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
     injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Injected bug: expiries do not carry the term in which they were decided."""
@@ -126,25 +126,21 @@ def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
             "on_become_leader",
             lambda clock, now, leases, term: honest(clock, now, leases),
         )
-
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            lease = await b.leases.grant(2)
-            mini.cut("a")  # it goes on believing that it leads
-            a.confirm_leadership = lambda done: done(True)  # answers from just before the cut
-            mini.leader, mini.term = "c", mini.term + 1
-            for name in "bc":
-                mini.hosts[name].hear_of("c")
-            await mini.pass_time(10)
-            assert not lease.lost, "the new leader renews it"
-            assert a.keeper.statistics()["expiries_proposed_total"] != 0
-            mini.heal("a")  # its expiries are sent again, to the new leader
-            await mini.pass_time(3)
-            alive = b.machine.lease(lease.id) is not None and not lease.lost
-            assert alive != injected
-
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        lease = await b.leases.grant(2)
+        mini.cut("a")  # it goes on believing that it leads
+        a.confirm_leadership = lambda done: done(True)  # answers from just before the cut
+        mini.leader, mini.term = "c", mini.term + 1
+        for name in "bc":
+            mini.hosts[name].hear_of("c")
+        await mini.pass_time(10)
+        assert not lease.lost, "the new leader renews it"
+        assert a.keeper.statistics()["expiries_proposed_total"] != 0
+        mini.heal("a")  # its expiries are sent again, to the new leader
+        await mini.pass_time(3)
+        alive = b.machine.lease(lease.id) is not None and not lease.lost
+        assert alive != injected
 
 
 async def test_an_expired_lease_takes_names_and_keys_with_it_and_tells_the_holder() -> None:
@@ -166,29 +162,7 @@ async def test_an_expired_lease_takes_names_and_keys_with_it_and_tells_the_holde
         assert again.epoch > name.epoch and again.lease != session.id
 
 
-def test_a_waiter_whose_lease_ends_leaves_the_line() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b, c = mini.hosts.values()
-            async with a.lock("l", ttl=30):
-                waiting = asyncio.ensure_future(enter(b))
-                await mini.pass_time(1)
-                assert len(waiters(a)) == 1
-                mini.cut("b")
-                await mini.pass_time(6)
-                assert waiters(a) == []
-                in_line = asyncio.ensure_future(enter(c))
-                await mini.pass_time(1)
-                with pytest.raises(Timeout):
-                    async with a.lock("l", ttl=5, timeout=1):
-                        raise AssertionError("two holders")
-                await mini.pass_time(0.1)
-                assert len(waiters(a)) == 1, "who gave up does not stand in line"
-            assert await in_line > 0
-            mini.heal("b")
-            with pytest.raises(Exception, match=r"lease ended|renewed"):
-                await waiting
-
+async def test_a_waiter_whose_lease_ends_leaves_the_line() -> None:
     async def enter(host: MiniHost) -> int:
         async with host.lock("l", ttl=4) as lock:
             return lock.token
@@ -197,7 +171,26 @@ def test_a_waiter_whose_lease_ends_leaves_the_line() -> None:
         record = host.machine.lock("l")
         return [] if record is None else list(record.waiters)
 
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        a, b, c = mini.hosts.values()
+        async with a.lock("l", ttl=30):
+            waiting = asyncio.ensure_future(enter(b))
+            await mini.pass_time(1)
+            assert len(waiters(a)) == 1
+            mini.cut("b")
+            await mini.pass_time(6)
+            assert waiters(a) == []
+            in_line = asyncio.ensure_future(enter(c))
+            await mini.pass_time(1)
+            with pytest.raises(Timeout):
+                async with a.lock("l", ttl=5, timeout=1):
+                    raise AssertionError("two holders")
+            await mini.pass_time(0.1)
+            assert len(waiters(a)) == 1, "who gave up does not stand in line"
+        assert await in_line > 0
+        mini.heal("b")
+        with pytest.raises(Exception, match=r"lease ended|renewed"):
+            await waiting
 
 
 async def test_one_keepalive_serves_all_leases_that_are_due() -> None:
@@ -227,32 +220,29 @@ async def test_a_watch_continues_across_leaders_and_says_when_history_is_gone() 
         assert (await anext(resumed)).revision == caught.value.oldest_revision
 
 
-def test_an_observer_follows_the_latest_leader() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b, c = mini.hosts.values()
-            seen: list[object] = []
-
-            async def follow() -> None:
-                async for leader in c.election("e").observe():
-                    seen.append(leader.value)
-
-            following = asyncio.ensure_future(follow())
-            async with a.election("e").campaign("a", ttl=3):
-                second = asyncio.ensure_future(lead(b))
-                await mini.pass_time(1)
-            await second
-            await mini.pass_time(1)
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
-            assert seen == [None, "a", "b", None]
-
+async def test_an_observer_follows_the_latest_leader() -> None:
     async def lead(host: MiniHost) -> None:
         async with host.election("e").campaign("b", ttl=3) as leadership:
             assert leadership.term > 0
             await host.mini.pass_time(0.5)
 
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        a, b, c = mini.hosts.values()
+        seen: list[object] = []
+
+        async def follow() -> None:
+            async for leader in c.election("e").observe():
+                seen.append(leader.value)
+
+        following = asyncio.ensure_future(follow())
+        async with a.election("e").campaign("a", ttl=3):
+            second = asyncio.ensure_future(lead(b))
+            await mini.pass_time(1)
+        await second
+        await mini.pass_time(1)
+        following.cancel()
+        await asyncio.gather(following, return_exceptions=True)
+        assert seen == [None, "a", "b", None]
 
 
 async def test_a_replica_that_differs_is_found_even_while_it_lags() -> None:

@@ -63,28 +63,25 @@ async def never(*_: object) -> bool:
     return False
 
 
-def test_a_retried_claim_is_queued_once() -> None:
-    async def scenario() -> None:
-        async with MiniGroup() as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            await b.leases.session()
-            async with a.lock("l", ttl=30):
-                first = asyncio.ensure_future(stand(b))
-                await lose_the_answer(mini, b)
-                with pytest.raises(Unavailable):
-                    await first
-                mini.heal("b")
-                again = asyncio.ensure_future(stand(b))
-                await mini.pass_time(1)
-                held = a.machine.lock("l")
-                assert held is not None and len(held.waiters) == 1
-            assert await again > 0
-
+async def test_a_retried_claim_is_queued_once() -> None:
     async def stand(host: MiniHost) -> int:
         async with host.lock("l", timeout=1.8) as lock:
             return lock.token
 
-    run_virtual(scenario())
+    async with MiniGroup() as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        await b.leases.session()
+        async with a.lock("l", ttl=30):
+            first = asyncio.ensure_future(stand(b))
+            await lose_the_answer(mini, b)
+            with pytest.raises(Unavailable):
+                await first
+            mini.heal("b")
+            again = asyncio.ensure_future(stand(b))
+            await mini.pass_time(1)
+            held = a.machine.lock("l")
+            assert held is not None and len(held.waiters) == 1
+        assert await again > 0
 
 
 async def test_a_lease_is_granted_once_for_a_request() -> None:

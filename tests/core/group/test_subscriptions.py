@@ -103,24 +103,21 @@ async def test_a_watch_gets_what_it_wants_once_however_it_waits() -> None:
         first[3].cancel()
 
 
-def test_a_waiter_rereads_the_history_after_a_snapshot() -> None:
-    async def scenario() -> None:
-        async with MiniGroup("ab") as mini:
-            a, b = mini.hosts["a"], mini.hosts["b"]
-            watch = b.kv.watch("k")
-            waiting = asyncio.ensure_future(anext(watch))
-            await mini.pass_time(1)
-            deaf, b.group.subscriptions.on_events = b.group.subscriptions.on_events, _ignore
-            await a.kv.put("k", 1)
-            await mini.pass_time(1)
-            b.group.subscriptions.on_events = deaf
-            b.group.on_snapshot_installed()
-            assert (await waiting).value == 1
-
+async def test_a_waiter_rereads_the_history_after_a_snapshot() -> None:
     def _ignore(events: list[Any], revision: int) -> None:
         """What a snapshot has brought was never applied here."""
 
-    run_virtual(scenario())
+    async with MiniGroup("ab") as mini:
+        a, b = mini.hosts["a"], mini.hosts["b"]
+        watch = b.kv.watch("k")
+        waiting = asyncio.ensure_future(anext(watch))
+        await mini.pass_time(1)
+        deaf, b.group.subscriptions.on_events = b.group.subscriptions.on_events, _ignore
+        await a.kv.put("k", 1)
+        await mini.pass_time(1)
+        b.group.subscriptions.on_events = deaf
+        b.group.on_snapshot_installed()
+        assert (await waiting).value == 1
 
 
 async def test_a_cancelled_wait_leaves_nothing_even_without_a_leader() -> None:

@@ -233,40 +233,37 @@ def test_poll_takes_the_outcome_without_the_loop(tmp_path: Path) -> None:
     engine.close()
 
 
-def test_a_loop_that_never_sleeps_does_not_starve_the_commits(tmp_path: Path) -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_loop_that_never_sleeps_does_not_starve_the_commits(tmp_path: Path) -> None:
     """Without `call_later` the storage thread may wait for seconds; with it the commits all end."""
+    loop = asyncio.get_running_loop()
+    engine = LmdbEngine(
+        tmp_path / "db",
+        tables=["log"],
+        post=loop.call_soon_threadsafe,
+        call_later=loop.call_later,
+        format_version=1,
+    )
+    turns = 0
+    stopped = Event()
 
-    async def scenario() -> int:
-        loop = asyncio.get_running_loop()
-        engine = LmdbEngine(
-            tmp_path / "db",
-            tables=["log"],
-            post=loop.call_soon_threadsafe,
-            call_later=loop.call_later,
-            format_version=1,
-        )
-        turns = 0
-        stopped = Event()
+    def spin() -> None:
+        nonlocal turns
+        turns += 1
+        if not stopped.is_set():
+            sum(range(2000))
+            loop.call_soon(spin)
 
-        def spin() -> None:
-            nonlocal turns
-            turns += 1
-            if not stopped.is_set():
-                sum(range(2000))
-                loop.call_soon(spin)
-
-        spin()
-        for number in range(100):
-            outcome: asyncio.Future[Exception | None] = loop.create_future()
-            engine.writer().put("log", number.to_bytes(2, "big"), b"x")  # type: ignore[union-attr]
-            engine.commit(outcome.set_result)
-            async with asyncio.timeout(10):
-                assert await outcome is None
-        stopped.set()
-        engine.close()
-        return turns
-
-    assert asyncio.run(scenario()) > 100
+    spin()
+    for number in range(100):
+        outcome: asyncio.Future[Exception | None] = loop.create_future()
+        engine.writer().put("log", number.to_bytes(2, "big"), b"x")  # type: ignore[union-attr]
+        engine.commit(outcome.set_result)
+        async with asyncio.timeout(10):
+            assert await outcome is None
+    stopped.set()
+    engine.close()
+    assert turns > 100
 
 
 def test_done_runs_on_the_owning_thread(tmp_path: Path) -> None:

@@ -244,35 +244,32 @@ async def test_a_replay_over_the_wire_is_refused() -> None:
         assert refusals == {"authentication": 1}
 
 
-def test_slow_strangers_are_few_and_soon_gone() -> None:
-    async def scenario() -> None:
-        limits = WireLimits(unauthenticated_connections_max=10, handshake_deadline_s=0.3)
-        b, c = make("b", limits=limits), make("c", limits=limits)
-        async with cluster(b, c, meet=False):
-            host, _, port = (b.address or "").rpartition(":")
-            slow = [await asyncio.open_connection(host, int(port)) for _ in range(60)]
-            for _reader, writer in slow:
-                writer.write(conversation()[0][:20])  # a piece of a hello, then silence
-            strangers: list[Any] = []
+async def test_slow_strangers_are_few_and_soon_gone() -> None:
+    limits = WireLimits(unauthenticated_connections_max=10, handshake_deadline_s=0.3)
+    b, c = make("b", limits=limits), make("c", limits=limits)
+    async with cluster(b, c, meet=False):
+        host, _, port = (b.address or "").rpartition(":")
+        slow = [await asyncio.open_connection(host, int(port)) for _ in range(60)]
+        for _reader, writer in slow:
+            writer.write(conversation()[0][:20])  # a piece of a hello, then silence
+        strangers: list[Any] = []
 
-            def met() -> bool:
-                strangers.append(b.statistics()["strangers"])
-                return c.is_up("b") and b.is_up("c")
+        def met() -> bool:
+            strangers.append(b.statistics()["strangers"])
+            return c.is_up("b") and b.is_up("c")
 
-            await until(met, "an honest peer comes through")
-            assert max(strangers) <= 10
-            await until(lambda: b.statistics()["strangers"] == 0, "the deadline")
-            told: list[bytes] = []
-            for reader, writer in slow:
-                with suppress(OSError):
-                    told.append(await reader.read())
-                writer.transport.abort()
-            # a connection that was never served receives nothing
-            reasons = [rest for rest in told if rest]
-            assert reasons
-            assert all(b"deadline" in rest or b"crowded" in rest for rest in reasons)
-
-    run(scenario())
+        await until(met, "an honest peer comes through")
+        assert max(strangers) <= 10
+        await until(lambda: b.statistics()["strangers"] == 0, "the deadline")
+        told: list[bytes] = []
+        for reader, writer in slow:
+            with suppress(OSError):
+                told.append(await reader.read())
+            writer.transport.abort()
+        # a connection that was never served receives nothing
+        reasons = [rest for rest in told if rest]
+        assert reasons
+        assert all(b"deadline" in rest or b"crowded" in rest for rest in reasons)
 
 
 async def test_a_hostile_acceptor_gets_nothing_and_tells_nothing() -> None:

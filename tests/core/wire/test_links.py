@@ -63,28 +63,25 @@ async def test_a_process_killed_without_a_word_is_replaced_by_its_restart() -> N
             await proxy.close()
 
 
-def test_two_processes_with_one_id_are_detected_and_both_are_notified() -> None:
-    async def scenario() -> None:
-        a, b = make("a"), make("b")
-        async with cluster(a, b):
-            twin = make("b", {"a": a.address or ""})
-            await twin.start()
-            try:
-                await until(lambda: twin.heard.problems, "the twin is told")
-                await until(lambda: a.heard.problems, "the acceptor says so")
-                await until(lambda: b.heard.problems, "the first one is told")
-                for heard in (a.heard, b.heard, twin.heard):
-                    assert "two processes run with the host id 'b'" in heard.problems[0][1]
-                assert not twin.is_up("a")
-                assert twin.heard.ups == []
-                assert not twin.send("a", {"evil": 1})
-                assert b.send("a", {"good": 1})
-                await until(lambda: a.heard.messages, "the first one works on")
-                assert a.heard.messages == [("b", {"good": 1})]
-            finally:
-                await twin.close()
-
-    run(scenario())
+async def test_two_processes_with_one_id_are_detected_and_both_are_notified() -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        twin = make("b", {"a": a.address or ""})
+        await twin.start()
+        try:
+            await until(lambda: twin.heard.problems, "the twin is told")
+            await until(lambda: a.heard.problems, "the acceptor says so")
+            await until(lambda: b.heard.problems, "the first one is told")
+            for heard in (a.heard, b.heard, twin.heard):
+                assert "two processes run with the host id 'b'" in heard.problems[0][1]
+            assert not twin.is_up("a")
+            assert twin.heard.ups == []
+            assert not twin.send("a", {"evil": 1})
+            assert b.send("a", {"good": 1})
+            await until(lambda: a.heard.messages, "the first one works on")
+            assert a.heard.messages == [("b", {"good": 1})]
+        finally:
+            await twin.close()
 
 
 async def test_a_link_can_be_led_through_a_proxy_and_back() -> None:
@@ -134,41 +131,38 @@ async def test_traffic_from_a_peer_is_counted_over_all_its_connections() -> None
         await proxy.close()
 
 
-def test_a_one_way_cut_shows_on_both_sides_and_the_good_way_does_not_flap() -> None:
-    async def scenario() -> None:
-        limits = WireLimits(ping_interval_s=0.05, link_silence_max_s=0.4, dial_deadline_s=0.3)
-        a, b = make("a", limits=limits), make("b", limits=limits)
-        async with cluster(a, b):
-            proxy = await Proxy(b.address or "").start()
-            try:
-                a.set_override("b", proxy.address)
-                await until(lambda: proxy.connections == 1 and a.is_up("b"), "through the proxy")
-                await connected(a, b)
-                connects = b._links["a"].connects
-                proxy.cut()
-                await until(lambda: not a.is_up("b"), "a gives its silent link up")
+async def test_a_one_way_cut_shows_on_both_sides_and_the_good_way_does_not_flap() -> None:
+    limits = WireLimits(ping_interval_s=0.05, link_silence_max_s=0.4, dial_deadline_s=0.3)
+    a, b = make("a", limits=limits), make("b", limits=limits)
+    async with cluster(a, b):
+        proxy = await Proxy(b.address or "").start()
+        try:
+            a.set_override("b", proxy.address)
+            await until(lambda: proxy.connections == 1 and a.is_up("b"), "through the proxy")
+            await connected(a, b)
+            connects = b._links["a"].connects
+            proxy.cut()
+            await until(lambda: not a.is_up("b"), "a gives its silent link up")
 
-                def age(mesh: Any, peer: str, name: str) -> float:
-                    return float(mesh.reachability()[peer][name] or 0.0)
+            def age(mesh: Any, peer: str, name: str) -> float:
+                return float(mesh.reachability()[peer][name] or 0.0)
 
-                await until(lambda: age(b, "a", "last_heard_s") > 0.4, "b hears nothing of a")
-                assert age(a, "b", "last_heard_s") < 0.3
-                assert not a.reachability()["b"]["connected"]
-                assert b.reachability()["a"]["connected"]
-                # b's own link carries (acks come back on it): it stays although no pong comes
-                await until(lambda: age(b, "a", "rtt_age_s") > 1.0, "b's round trips end")
-                assert age(b, "a", "acknowledged_s") < 0.4
-                assert b._links["a"].connects == connects
-                assert b.heard.downs == []
-                assert b.send("a", {"still": "carried"})
-                await until(lambda: a.heard.messages, "b's message")
-                proxy.heal()
-                await connected(a, b)
-                await until(lambda: age(b, "a", "rtt_age_s") < 0.3, "round trips again")
-            finally:
-                await proxy.close()
-
-    run(scenario())
+            await until(lambda: age(b, "a", "last_heard_s") > 0.4, "b hears nothing of a")
+            assert age(a, "b", "last_heard_s") < 0.3
+            assert not a.reachability()["b"]["connected"]
+            assert b.reachability()["a"]["connected"]
+            # b's own link carries (acks come back on it): it stays although no pong comes
+            await until(lambda: age(b, "a", "rtt_age_s") > 1.0, "b's round trips end")
+            assert age(b, "a", "acknowledged_s") < 0.4
+            assert b._links["a"].connects == connects
+            assert b.heard.downs == []
+            assert b.send("a", {"still": "carried"})
+            await until(lambda: a.heard.messages, "b's message")
+            proxy.heal()
+            await connected(a, b)
+            await until(lambda: age(b, "a", "rtt_age_s") < 0.3, "round trips again")
+        finally:
+            await proxy.close()
 
 
 async def test_a_peer_that_is_dropped_is_cut_off_and_may_not_come_back() -> None:
@@ -223,23 +217,20 @@ async def test_a_resolver_that_hangs_is_asked_once() -> None:
         answer.set_result([])
 
 
-def test_a_host_that_itself_slept_does_not_blame_its_links() -> None:
-    async def scenario() -> None:
-        class Jumping:
-            ahead_s = 0.0
+async def test_a_host_that_itself_slept_does_not_blame_its_links() -> None:
+    class Jumping:
+        ahead_s = 0.0
 
-            def monotonic(self) -> float:
-                return asyncio.get_running_loop().time() + self.ahead_s
+        def monotonic(self) -> float:
+            return asyncio.get_running_loop().time() + self.ahead_s
 
-            def wall(self) -> float:
-                return 0.0
+        def wall(self) -> float:
+            return 0.0
 
-        clock = Jumping()
-        a, b = make("a", clock=clock), make("b")
-        async with cluster(a, b):
-            for _ in range(10):  # an ack that was on its way when it slept would hide one of them
-                clock.ahead_s += 60.0
-                await until(lambda: (a.reachability()["b"]["acknowledged_s"] or 9) < 1, "an ack")
-            assert a.heard.downs == []
-
-    run(scenario())
+    clock = Jumping()
+    a, b = make("a", clock=clock), make("b")
+    async with cluster(a, b):
+        for _ in range(10):  # an ack that was on its way when it slept would hide one of them
+            clock.ahead_s += 60.0
+            await until(lambda: (a.reachability()["b"]["acknowledged_s"] or 9) < 1, "an ack")
+        assert a.heard.downs == []

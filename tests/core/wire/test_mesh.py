@@ -100,28 +100,25 @@ async def test_long_messages_travel_in_pieces_and_arrive_whole() -> None:
             a.send("b", {"body": bytes(34 * MIB)})
 
 
-def test_an_urgent_message_overtakes_fifty_megabytes() -> None:
-    async def scenario() -> None:
-        limits = WireLimits(bulk_queue_bytes_max=64 * MIB)
-        order: list[str] = []
-        a = make("a", limits=limits)
-        b = make("b", limits=limits, on_message=lambda peer, m: order.append(m["kind"]))
-        async with cluster(a, b):
-            body = bytes(5 * MIB)
-            for _ in range(10):
-                assert a.send("b", {"kind": "bulk", "body": body}, Lane.BULK)
-            assert a.send("b", {"kind": "normal"}, Lane.NORMAL)
-            assert a.send("b", {"kind": "urgent"}, Lane.URGENT)
-            await until(lambda: len(order) == 12, "everything")
-            assert order[:2] == ["urgent", "normal"]
-            for _ in range(10):
-                assert a.send("b", {"kind": "bulk", "body": body}, Lane.BULK)
-            await until(lambda: len(order) == 13, "the first bulk message, the rest on its way")
-            assert a.send("b", {"kind": "late urgent"}, Lane.URGENT)
-            await until(lambda: len(order) == 23, "everything")
-            assert order.index("late urgent") <= 16
-
-    run(scenario())
+async def test_an_urgent_message_overtakes_fifty_megabytes() -> None:
+    limits = WireLimits(bulk_queue_bytes_max=64 * MIB)
+    order: list[str] = []
+    a = make("a", limits=limits)
+    b = make("b", limits=limits, on_message=lambda peer, m: order.append(m["kind"]))
+    async with cluster(a, b):
+        body = bytes(5 * MIB)
+        for _ in range(10):
+            assert a.send("b", {"kind": "bulk", "body": body}, Lane.BULK)
+        assert a.send("b", {"kind": "normal"}, Lane.NORMAL)
+        assert a.send("b", {"kind": "urgent"}, Lane.URGENT)
+        await until(lambda: len(order) == 12, "everything")
+        assert order[:2] == ["urgent", "normal"]
+        for _ in range(10):
+            assert a.send("b", {"kind": "bulk", "body": body}, Lane.BULK)
+        await until(lambda: len(order) == 13, "the first bulk message, the rest on its way")
+        assert a.send("b", {"kind": "late urgent"}, Lane.URGENT)
+        await until(lambda: len(order) == 23, "everything")
+        assert order.index("late urgent") <= 16
 
 
 async def test_queues_are_bounded_and_a_sender_can_wait_for_room() -> None:
@@ -163,34 +160,28 @@ async def test_queues_are_bounded_and_a_sender_can_wait_for_room() -> None:
         assert not await a.wait_writable("nobody")
 
 
-def test_waiting_for_room_ends_when_the_link_goes_down() -> None:
-    async def scenario() -> None:
-        a, b = make("a"), make("b")
-        async with cluster(a, b):
-            link = a._links["b"]
-            link.lanes.room = lambda lane: False  # type: ignore[method-assign]
-            waiting = asyncio.ensure_future(a.wait_writable("b"))
-            await asyncio.sleep(0)
-            await b.close()
-            assert await waiting is False
-
-    run(scenario())
+async def test_waiting_for_room_ends_when_the_link_goes_down() -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        link = a._links["b"]
+        link.lanes.room = lambda lane: False  # type: ignore[method-assign]
+        waiting = asyncio.ensure_future(a.wait_writable("b"))
+        await asyncio.sleep(0)
+        await b.close()
+        assert await waiting is False
 
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:0", "[::]:0"])
 @pytest.mark.parametrize("auth", [NoAuth(), SECRET], ids=["none", "secret"])
-def test_without_tls_a_host_stays_on_loopback(listen: str, auth: Any) -> None:
-    async def scenario() -> None:
-        mesh = make("a", listen=listen, auth=auth)
-        with pytest.raises(ConfigError, match="TlsFiles"):
-            await mesh.start()
-        await mesh.close()
-        mesh = make("a", {"b": "192.0.2.1:7000"}, auth=auth)
-        async with cluster(mesh):
-            await until(lambda: mesh.reachability()["b"]["problem"], "a problem")
-            assert "not a loopback address" in str(mesh.reachability()["b"]["problem"])
-
-    run(scenario())
+async def test_without_tls_a_host_stays_on_loopback(listen: str, auth: Any) -> None:
+    mesh = make("a", listen=listen, auth=auth)
+    with pytest.raises(ConfigError, match="TlsFiles"):
+        await mesh.start()
+    await mesh.close()
+    mesh = make("a", {"b": "192.0.2.1:7000"}, auth=auth)
+    async with cluster(mesh):
+        await until(lambda: mesh.reachability()["b"]["problem"], "a problem")
+        assert "not a loopback address" in str(mesh.reachability()["b"]["problem"])
 
 
 @pytest.mark.parametrize(
@@ -217,36 +208,33 @@ async def test_a_port_in_use_is_reported() -> None:
             await second.start()
 
 
-def test_a_handler_that_raises_is_fatal_and_the_reader_lives() -> None:
-    async def scenario() -> None:
-        seen: list[Any] = []
+async def test_a_handler_that_raises_is_fatal_and_the_reader_lives() -> None:
+    seen: list[Any] = []
 
-        def handler(peer: str, message: dict[str, Any]) -> None:
-            seen.append(message)
-            if message.get("boom"):
-                raise RuntimeError("boom")
-            if message.get("bad"):
-                raise ProtocolError("not a message we know")
+    def handler(peer: str, message: dict[str, Any]) -> None:
+        seen.append(message)
+        if message.get("boom"):
+            raise RuntimeError("boom")
+        if message.get("bad"):
+            raise ProtocolError("not a message we know")
 
-        a, b = make("a"), make("b", on_message=handler)
-        async with cluster(a, b):
-            a.send("b", {"boom": 1})
-            a.send("b", {"n": 1})
-            await until(lambda: len(seen) == 2, "both messages")
-            assert len(b.heard.fatal) == 1
-            assert isinstance(b.heard.fatal[0], InvariantBroken)
-            assert isinstance(b.heard.fatal[0].__cause__, RuntimeError)
-            assert a.heard.downs == []
-            a.send("b", {"bad": 1})
-            await until(lambda: a.heard.downs == ["b"], "the connection is closed")
-            assert "not a message we know" in a.heard.problems[0][1]
-            assert len(b.heard.fatal) == 1
-            await connected(a, b)
-
-    run(scenario())
+    a, b = make("a"), make("b", on_message=handler)
+    async with cluster(a, b):
+        a.send("b", {"boom": 1})
+        a.send("b", {"n": 1})
+        await until(lambda: len(seen) == 2, "both messages")
+        assert len(b.heard.fatal) == 1
+        assert isinstance(b.heard.fatal[0], InvariantBroken)
+        assert isinstance(b.heard.fatal[0].__cause__, RuntimeError)
+        assert a.heard.downs == []
+        a.send("b", {"bad": 1})
+        await until(lambda: a.heard.downs == ["b"], "the connection is closed")
+        assert "not a message we know" in a.heard.problems[0][1]
+        assert len(b.heard.fatal) == 1
+        await connected(a, b)
 
 
-def test_running_out_of_descriptors_is_a_pause_and_not_the_end() -> None:
+async def test_running_out_of_descriptors_is_a_pause_and_not_the_end() -> None:
     class Starved:
         """A listening socket on a machine that has no descriptors left for a while."""
 
@@ -263,17 +251,14 @@ def test_running_out_of_descriptors_is_a_pause_and_not_the_end() -> None:
         def __getattr__(self, name: str) -> Any:
             return getattr(self.sock, name)
 
-    async def scenario() -> None:
-        limits = WireLimits(accept_retry_s=0.01)
-        a, b = make("a", limits=limits), make("b", limits=limits)
-        async with cluster(a, b, meet=False):
-            listener: Any = b._listener
-            listener._sock = Starved(listener._sock)
-            await connected(a, b)
-            assert listener._sock.errors == []
-            assert b.statistics()["accept_errors"] == 3
-
-    run(scenario())
+    limits = WireLimits(accept_retry_s=0.01)
+    a, b = make("a", limits=limits), make("b", limits=limits)
+    async with cluster(a, b, meet=False):
+        listener: Any = b._listener
+        listener._sock = Starved(listener._sock)
+        await connected(a, b)
+        assert listener._sock.errors == []
+        assert b.statistics()["accept_errors"] == 3
 
 
 def test_limits_of_the_quick_tests_are_valid() -> None:

@@ -86,69 +86,61 @@ async def test_a_peer_that_turns_malformed_is_cut_off_and_others_are_not() -> No
         assert c.heard.downs == b.heard.downs == []
 
 
-def test_pieces_that_never_end_are_bounded() -> None:
-    async def scenario() -> None:
-        limits = WireLimits(message_bytes_max=4 << 20, reassembly_bytes_max=6 << 20)
-        b = make("b", limits=limits)
-        async with cluster(b):
-            b.add_peer("a", "127.0.0.1:1")
-            insider = Insider(b.address or "", "b")
-            await insider.enter()
-            before = rss_bytes()
-            piece = bytes(64 * 1024)
-            flood = b"".join(chunk_frame(n % 3, piece, last=False) for n in range(180))
-            assert b"reassembly_bytes_max" in await insider.say_until_closed(flood)
-            assert rss_bytes() - before < GROWTH_BYTES_MAX + len(flood)
-            assert b.heard.messages == []
-
-    run(scenario())
+async def test_pieces_that_never_end_are_bounded() -> None:
+    limits = WireLimits(message_bytes_max=4 << 20, reassembly_bytes_max=6 << 20)
+    b = make("b", limits=limits)
+    async with cluster(b):
+        b.add_peer("a", "127.0.0.1:1")
+        insider = Insider(b.address or "", "b")
+        await insider.enter()
+        before = rss_bytes()
+        piece = bytes(64 * 1024)
+        flood = b"".join(chunk_frame(n % 3, piece, last=False) for n in range(180))
+        assert b"reassembly_bytes_max" in await insider.say_until_closed(flood)
+        assert rss_bytes() - before < GROWTH_BYTES_MAX + len(flood)
+        assert b.heard.messages == []
 
 
-def test_a_peer_that_pings_and_never_reads_is_bounded() -> None:
-    async def scenario() -> None:
-        b = make("b", limits=WireLimits())
-        async with cluster(b):
-            b.add_peer("a", "127.0.0.1:1")
-            insider = Insider(b.address or "", "b")
-            await insider.enter()
-            insider.reader._transport.pause_reading()  # type: ignore[attr-defined]
-            pings = number_frame(Kind.PING, 1) * 10_000
-            inbound: Any = b._peers["a"].inbound
-            for _ in range(40):
-                insider.writer.write(pings)
-                await insider.writer.drain()
-            insider.writer.write(frame(Kind.MESSAGE, codec.dumps({"end": 1})))
-            await until(lambda: b.heard.messages, "all pings are read")
-            assert inbound._transport.get_write_buffer_size() <= 128 * 1024
-            insider.writer.transport.abort()
-
-    run(scenario())
+async def test_a_peer_that_pings_and_never_reads_is_bounded() -> None:
+    b = make("b", limits=WireLimits())
+    async with cluster(b):
+        b.add_peer("a", "127.0.0.1:1")
+        insider = Insider(b.address or "", "b")
+        await insider.enter()
+        insider.reader._transport.pause_reading()  # type: ignore[attr-defined]
+        pings = number_frame(Kind.PING, 1) * 10_000
+        inbound: Any = b._peers["a"].inbound
+        for _ in range(40):
+            insider.writer.write(pings)
+            await insider.writer.drain()
+        insider.writer.write(frame(Kind.MESSAGE, codec.dumps({"end": 1})))
+        await until(lambda: b.heard.messages, "all pings are read")
+        assert inbound._transport.get_write_buffer_size() <= 128 * 1024
+        insider.writer.transport.abort()
 
 
-def test_a_connection_of_the_same_process_replaces_the_older_one_and_its_bytes_are_dead() -> None:
+async def test_a_connection_of_the_same_process_replaces_the_older_one_and_its_bytes_are_dead() -> (
+    None
+):
     """S2: what an older connection still carries is never delivered after the newer one is up."""
-
-    async def scenario() -> None:
-        b = make("b")
-        async with cluster(b):
-            b.add_peer("a", "127.0.0.1:1")
-            older, newer = (Insider(b.address or "", "b", sequence=n) for n in (5, 6))
-            await older.enter()
-            old_end: Any = b._peers["a"].inbound
-            older.writer.write(frame(Kind.MESSAGE, codec.dumps({"n": 1})))
-            await until(lambda: len(b.heard.messages) == 1, "the older one speaks")
-            await newer.enter()
-            old_end.data_received(frame(Kind.MESSAGE, codec.dumps({"late": 1})))
-            newer.writer.write(frame(Kind.MESSAGE, codec.dumps({"n": 2})))
-            await until(lambda: len(b.heard.messages) == 2, "the newer one speaks")
-            assert [message for _peer, message in b.heard.messages] == [{"n": 1}, {"n": 2}]
-            late = Insider(b.address or "", "b", sequence=4)
-            with pytest.raises(ConnectionRefusedError, match="newer connection"):
-                await late.enter()
-            for insider in (older, newer, late):
-                insider.writer.transport.abort()
-
-    run(scenario())
+    b = make("b")
+    async with cluster(b):
+        b.add_peer("a", "127.0.0.1:1")
+        older, newer = (Insider(b.address or "", "b", sequence=n) for n in (5, 6))
+        await older.enter()
+        old_end: Any = b._peers["a"].inbound
+        older.writer.write(frame(Kind.MESSAGE, codec.dumps({"n": 1})))
+        await until(lambda: len(b.heard.messages) == 1, "the older one speaks")
+        await newer.enter()
+        old_end.data_received(frame(Kind.MESSAGE, codec.dumps({"late": 1})))
+        newer.writer.write(frame(Kind.MESSAGE, codec.dumps({"n": 2})))
+        await until(lambda: len(b.heard.messages) == 2, "the newer one speaks")
+        assert [message for _peer, message in b.heard.messages] == [{"n": 1}, {"n": 2}]
+        late = Insider(b.address or "", "b", sequence=4)
+        with pytest.raises(ConnectionRefusedError, match="newer connection"):
+            await late.enter()
+        for insider in (older, newer, late):
+            insider.writer.transport.abort()
 
 
 async def test_no_secret_means_nobody_is_kept_out_and_a_wrong_one_means_everybody() -> None:

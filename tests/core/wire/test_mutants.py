@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -195,9 +197,9 @@ def test_an_injected_fault_is_found(
     plant: Mutant, scenario: Callable[[], object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hosts, "MAX_WAIT_S", 1.0)
-    before = hosts.run
-    for module in (test_mesh, test_links, test_hostile, test_misbehaving_peers, test_renewal):
-        monkeypatch.setattr(module, "run", lambda coroutine: before(coroutine, 2.0))
+    run = partial(hosts.run, seconds=2.0)
+    monkeypatch.setattr(test_renewal, "run", run)
     plant(monkeypatch)
     with pytest.raises((AssertionError, TimeoutError, ProtocolError, pytest.fail.Exception)):
-        scenario()
+        if inspect.iscoroutine(result := scenario()):
+            run(result)

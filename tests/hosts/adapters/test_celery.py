@@ -59,23 +59,20 @@ def test_a_shutdown_that_gives_up_running_tasks_is_noticed(monkeypatch):
     assert run_scenario(hold_through_a_shutdown(1))[0] == ["running", "prefetched"]
 
 
-def test_the_prefetch_count_can_grow_and_shrink():
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            await cluster.hosts["a"].queue("q").put_many(range(20))
-            consumer, got = consume(cluster.hosts["a"], 2)
-            counts = []
-            for prefetch in (2, 5, 1, 3):
-                consumer.set_prefetch(prefetch)
-                await pause(2)
-                for one in list(got):
-                    decide(one.verdict, "finish")
-                await pause(1)
-                counts.append(sum(not one.verdict.done() for one in got))
-            await asyncio.wait(consumer.close())
-            return counts
-
-    assert run_scenario(scenario()) == [2, 5, 1, 3]
+async def test_the_prefetch_count_can_grow_and_shrink():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        await cluster.hosts["a"].queue("q").put_many(range(20))
+        consumer, got = consume(cluster.hosts["a"], 2)
+        counts = []
+        for prefetch in (2, 5, 1, 3):
+            consumer.set_prefetch(prefetch)
+            await pause(2)
+            for one in list(got):
+                decide(one.verdict, "finish")
+            await pause(1)
+            counts.append(sum(not one.verdict.done() for one in got))
+        await asyncio.wait(consumer.close())
+        assert counts == [2, 5, 1, 3]
 
 
 def test_a_url_can_prefer_the_leader():
@@ -122,44 +119,38 @@ def test_a_prefetch_count_for_each_queue_is_noticed(monkeypatch):
 
 
 @pytest.mark.parametrize("has_bug", [False, True])
-def test_a_long_queue_does_not_starve_another(monkeypatch, has_bug):
-    async def scenario():
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            host, capacity = cluster.hosts["a"], Capacity(0)
-            for name in "xyz":
-                await host.queue(name).put_many(range(20))
-            worker = [consume(host, 1, name, capacity) for name in "xyz"]
-            for _ in range(9):
-                await pause(1)
-                for job in [job for _, got in worker for job in got]:
-                    decide(job.verdict, "finish")
-            await asyncio.wait([task for consumer, _ in worker for task in consumer.close()])
-            return [len(got) for _, got in worker]
-
+async def test_a_long_queue_does_not_starve_another(monkeypatch, has_bug):
     if has_bug:
         monkeypatch.setattr(Capacity, "room_for", lambda self, _: self.free - self.requested)
-    assert (run_scenario(scenario()) == [3, 3, 3]) != has_bug
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host, capacity = cluster.hosts["a"], Capacity(0)
+        for name in "xyz":
+            await host.queue(name).put_many(range(20))
+        worker = [consume(host, 1, name, capacity) for name in "xyz"]
+        for _ in range(9):
+            await pause(1)
+            for job in [job for _, got in worker for job in got]:
+                decide(job.verdict, "finish")
+        await asyncio.wait([task for consumer, _ in worker for task in consumer.close()])
+        assert ([len(got) for _, got in worker] == [3, 3, 3]) != has_bug
 
 
 @pytest.mark.parametrize("end", ["fail", "death", "release"])
-def test_a_job_that_a_worker_may_have_started_is_marked(end):
-    async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            first, held = consume(cluster.hosts["a"], 1)
-            await pause(1)
-            await cluster.hosts["b"].queue("q").put(0)
-            while not held:
-                await pause(0.001)
-            assert 0 < fresh_for_s(held[0].job) < TTL_S
-            if end == "death":  # before the worker has confirmed the offer
-                await cluster.hosts["a"].kill()
-            else:
-                decide(held[0].verdict, end)
-            await asyncio.gather(*first.close(), return_exceptions=True)
-            second, got = consume(cluster.hosts["b"], 1)
-            await pause(10 * TTL_S)
-            await asyncio.wait(second.close())
-            assert bool(fresh_for_s(got[0].job)) == (end == "release")
-            return [was_delivered_before(job.job) for job in held + got]
-
-    assert run_scenario(scenario()) == [False, end != "release"]
+async def test_a_job_that_a_worker_may_have_started_is_marked(end):
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        first, held = consume(cluster.hosts["a"], 1)
+        await pause(1)
+        await cluster.hosts["b"].queue("q").put(0)
+        while not held:
+            await pause(0.001)
+        assert 0 < fresh_for_s(held[0].job) < TTL_S
+        if end == "death":  # before the worker has confirmed the offer
+            await cluster.hosts["a"].kill()
+        else:
+            decide(held[0].verdict, end)
+        await asyncio.gather(*first.close(), return_exceptions=True)
+        second, got = consume(cluster.hosts["b"], 1)
+        await pause(10 * TTL_S)
+        await asyncio.wait(second.close())
+        assert bool(fresh_for_s(got[0].job)) == (end == "release")
+        assert [was_delivered_before(job.job) for job in held + got] == [False, end != "release"]

@@ -151,8 +151,8 @@ async def compare(host, seed, turns=14):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_random_history_agrees_with_the_in_memory_saver(run, seed):
-    run(lambda host: compare(host, seed))
+async def test_a_random_history_agrees_with_the_in_memory_saver(host, seed):
+    await compare(host, seed)
 
 
 async def never_trimmed(*args):
@@ -167,67 +167,53 @@ BUGS = {
 
 
 @pytest.mark.parametrize("bug", BUGS)
-def test_injected_bugs_are_found(run, monkeypatch, bug):
-    async def scenario(host):
-        with pytest.raises((AssertionError, NotImplementedError, pytest.fail.Exception)):
-            for seed in range(30):
-                await QuorateSaver(host).adelete_thread("t")
-                await compare(host, seed)
-
+async def test_injected_bugs_are_found(host, monkeypatch, bug):
     monkeypatch.setattr(*BUGS[bug])
-    run(scenario)
+    with pytest.raises((AssertionError, NotImplementedError, pytest.fail.Exception)):
+        for seed in range(30):
+            await QuorateSaver(host).adelete_thread("t")
+            await compare(host, seed)
 
 
 @pytest.mark.parametrize("is_marked", [True, False])
-def test_a_deleted_subgraph_state_raises_in_any_saver_and_in_a_copy(run, is_marked):
-    async def scenario(host):
-        writer, reader = QuorateSaver(host, keep=1), QuorateSaver(host, keep=None)
-        roots, inner = [thread()], thread(checkpoint_ns="sub")
-        for number in range(20):
-            roots.append(await save(writer, roots[-1], {}))
-            parents = {"": roots[-1]["configurable"]["checkpoint_id"]}
-            inner = await save(writer, inner, {"n": number}, parents=parents)
-        marks = [row.key for row in await rows(host) if row.key.endswith(checkpoints.GAP)]
-        assert len(marks) == 2
-        for key in [] if is_marked else marks:  # as an earlier release trims
-            await host.kv.namespace("langgraph").delete(key)
-        await reader.acopy_thread("t", "copy")
-        await save(writer, roots[-1], {})
-        for name in ("t", "copy"):
-            with pytest.raises(quorate.NotFound, match="raise keep="):
-                await anext(
-                    reader.alist(thread(name, checkpoint_ns="sub"), before=roots[5], limit=1)
-                )
-
-    run(scenario)
-
-
-def test_deleting_a_run_keeps_the_gap_after_it(run):
-    async def scenario(host):
-        writer, root, inner = QuorateSaver(host, keep=None), thread(), [thread(checkpoint_ns="sub")]
-        for run_id, size in (("first", 1), ("second", 1), ("third", 4)):
-            root = await save(writer, root, {}, run_id=run_id)
-            parents = {"": root["configurable"]["checkpoint_id"]}
-            for _ in range(size):
-                inner.append(await save(writer, inner[-1], {}, parents=parents, run_id=run_id))
-        await writer.aprune(["t"])
-        await writer.adelete_for_runs(["second"])
-        for pruned in inner[3:6]:
-            with pytest.raises(quorate.NotFound):
-                await writer.aget_tuple(pruned)
-
-    run(scenario)
-
-
-def test_a_fork_whose_delta_history_is_gone_is_not_stored(run):
-    async def scenario(host):
-        builder, new = chain(says("a"), state=DeltaState), QuorateSaver(host, keep=1)
-        graph = builder.compile(InMemorySaver())
-        for _ in range(8):
-            await graph.ainvoke({"log": []}, thread())
-        await graph.ainvoke(None, (await states(graph))[-3].config)
+async def test_a_deleted_subgraph_state_raises_in_any_saver_and_in_a_copy(host, is_marked):
+    writer, reader = QuorateSaver(host, keep=1), QuorateSaver(host, keep=None)
+    roots, inner = [thread()], thread(checkpoint_ns="sub")
+    for number in range(20):
+        roots.append(await save(writer, roots[-1], {}))
+        parents = {"": roots[-1]["configurable"]["checkpoint_id"]}
+        inner = await save(writer, inner, {"n": number}, parents=parents)
+    marks = [row.key for row in await rows(host) if row.key.endswith(checkpoints.GAP)]
+    assert len(marks) == 2
+    for key in [] if is_marked else marks:  # as an earlier release trims
+        await host.kv.namespace("langgraph").delete(key)
+    await reader.acopy_thread("t", "copy")
+    await save(writer, roots[-1], {})
+    for name in ("t", "copy"):
         with pytest.raises(quorate.NotFound, match="raise keep="):
-            await migrate(graph.checkpointer, new)
-        assert (await builder.compile(new).aget_state(thread())).values["log"] == ["a"] * 8
+            await anext(reader.alist(thread(name, checkpoint_ns="sub"), before=roots[5], limit=1))
 
-    run(scenario)
+
+async def test_deleting_a_run_keeps_the_gap_after_it(host):
+    writer, root, inner = QuorateSaver(host, keep=None), thread(), [thread(checkpoint_ns="sub")]
+    for run_id, size in (("first", 1), ("second", 1), ("third", 4)):
+        root = await save(writer, root, {}, run_id=run_id)
+        parents = {"": root["configurable"]["checkpoint_id"]}
+        for _ in range(size):
+            inner.append(await save(writer, inner[-1], {}, parents=parents, run_id=run_id))
+    await writer.aprune(["t"])
+    await writer.adelete_for_runs(["second"])
+    for pruned in inner[3:6]:
+        with pytest.raises(quorate.NotFound):
+            await writer.aget_tuple(pruned)
+
+
+async def test_a_fork_whose_delta_history_is_gone_is_not_stored(host):
+    builder, new = chain(says("a"), state=DeltaState), QuorateSaver(host, keep=1)
+    graph = builder.compile(InMemorySaver())
+    for _ in range(8):
+        await graph.ainvoke({"log": []}, thread())
+    await graph.ainvoke(None, (await states(graph))[-3].config)
+    with pytest.raises(quorate.NotFound, match="raise keep="):
+        await migrate(graph.checkpointer, new)
+    assert (await builder.compile(new).aget_state(thread())).values["log"] == ["a"] * 8

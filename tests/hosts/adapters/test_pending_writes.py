@@ -104,7 +104,7 @@ def test_writes_are_stored_although_their_checkpoint_is_not(run, monkeypatch, fa
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
 @pytest.mark.parametrize("ending", ["interrupt", "error"])
-def test_parallel_tasks_behave_as_with_the_in_memory_saver(run, durability, ending):
+async def test_parallel_tasks_behave_as_with_the_in_memory_saver(host, durability, ending):
     async def observe(saver):
         seen = []
 
@@ -135,7 +135,4 @@ def test_parallel_tasks_behave_as_with_the_in_memory_saver(run, durability, endi
         await look()
         return seen
 
-    async def scenario(host):
-        assert await observe(QuorateSaver(host)) == await observe(InMemorySaver())
-
-    run(scenario)
+    assert await observe(QuorateSaver(host)) == await observe(InMemorySaver())

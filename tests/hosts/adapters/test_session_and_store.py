@@ -22,12 +22,15 @@ from tests.hosts.adapters.contracts import said
 from tests.scenarios import FAST, run_scenario
 
 
-def on_hosts(count: int, story: Callable[..., Awaitable[None]]) -> None:
+def on_hosts(story: Callable[..., Awaitable[None]], count: int) -> None:
     async def whole() -> None:
         async with VirtualCluster.local(count, **FAST) as cluster:
             await story(*cluster.hosts.values())
 
     run_scenario(whole())
+
+
+pytestmark = pytest.mark.runner(1, run=on_hosts)
 
 
 async def elapse(seconds: float) -> None:
@@ -42,12 +45,12 @@ async def stored(host: quorate.Host, namespace: str = "openai_agents") -> list[s
 def test_a_session_agrees_with_a_list(monkeypatch, count: int, ttl: float | None) -> None:
     monkeypatch.setattr(openai_agents, "PAGE_BATCHES", 3)
     on_hosts(
-        count, lambda *hosts: contracts.session_agrees_with_a_list(hosts[-1], count, 60, ttl=ttl)
+        lambda *hosts: contracts.session_agrees_with_a_list(hosts[-1], count, 60, ttl=ttl), count
     )
 
 
 def test_a_runner_remembers() -> None:
-    on_hosts(1, lambda host: contracts.a_runner_remembers(host, host))
+    on_hosts(lambda host: contracts.a_runner_remembers(host, host), 1)
 
 
 async def share(*hosts: quorate.Host) -> None:
@@ -56,37 +59,34 @@ async def share(*hosts: quorate.Host) -> None:
 
 
 def test_callers_share_a_session() -> None:
-    on_hosts(3, share)
+    on_hosts(share, 3)
 
 
 def test_injected_bug_the_head_is_not_compared(monkeypatch) -> None:
     txn = rows.Rows.txn
     monkeypatch.setattr(rows.Rows, "txn", lambda self, *parts: txn(self, parts[-1]))
     with pytest.raises(AssertionError):
-        on_hosts(3, share)
+        on_hosts(share, 3)
 
 
-def test_a_lost_answer_repeats_nothing(monkeypatch) -> None:
-    async def story(host: quorate.Host) -> None:
-        session, store = QuorateSession("s", host), QuorateStore(host)
-        await session.add_items(said(1))
-        propose, calls = Group.propose, []
+async def test_a_lost_answer_repeats_nothing(host: quorate.Host, /, monkeypatch) -> None:
+    session, store = QuorateSession("s", host), QuorateStore(host)
+    await session.add_items(said(1))
+    propose, calls = Group.propose, []
 
-        async def lossy(*args: Any) -> Any:
-            answer = await propose(*args)
-            calls.append(answer)
-            if len(calls) % 2:
-                raise quorate.OutcomeUnknown("the leader changed")
-            return answer
+    async def lossy(*args: Any) -> Any:
+        answer = await propose(*args)
+        calls.append(answer)
+        if len(calls) % 2:
+            raise quorate.OutcomeUnknown("the leader changed")
+        return answer
 
-        monkeypatch.setattr(Group, "propose", lossy)
-        await session.add_items(said(2, 3))
-        assert await session.pop_item() == said(3)[0]
-        assert await session.get_items() == said(1, 2)
-        await store.put("k", {})
-        assert await store.delete("k") and len(calls) >= 8
-
-    on_hosts(1, story)
+    monkeypatch.setattr(Group, "propose", lossy)
+    await session.add_items(said(2, 3))
+    assert await session.pop_item() == said(3)[0]
+    assert await session.get_items() == said(1, 2)
+    await store.put("k", {})
+    assert await store.delete("k") and len(calls) >= 8
 
 
 @pytest.mark.parametrize("is_checked", [True, False], ids=["checked", "injected_bug"])
@@ -111,7 +111,7 @@ def test_a_read_of_several_pages_sees_one_state(monkeypatch, is_checked: bool) -
         monkeypatch.setattr(rows.Rows, "page", page_then_change)
         assert await session.get_items() == said(0, "new", *([] if is_checked else [2]))
 
-    on_hosts(1, story)
+    on_hosts(story, 1)
 
 
 async def expire(host: quorate.Host) -> None:
@@ -132,81 +132,71 @@ async def expire(host: quorate.Host) -> None:
 def test_a_session_expires_whole_after_its_last_change(monkeypatch, renewal_s: float) -> None:
     monkeypatch.setattr(openai_agents, "RENEWAL_S_MIN", renewal_s)
     monkeypatch.setattr(openai_agents, "MARGIN_S", 0.1)
-    on_hosts(1, expire)
+    on_hosts(expire, 1)
     monkeypatch.setattr(QuorateSession, "_rewrite", lambda *_: elapse(0))  # an injected bug
     with pytest.raises(quorate.NotFound, match="clear the session"):
-        on_hosts(1, expire)
+        on_hosts(expire, 1)
 
 
-def test_clearing_removes_what_an_interrupted_call_left_and_spares_new_items(monkeypatch) -> None:
-    async def story(host: quorate.Host) -> None:
-        session, folders = QuorateSession("s", host), rows.Rows.folders
-        await session.add_items(said("left behind"))
-        await host.kv.namespace("openai_agents").delete("s/~")
-        await session.add_items(said("old"))
+async def test_clearing_removes_what_an_interrupted_call_left_and_spares_new_items(
+    host: quorate.Host, /, monkeypatch
+) -> None:
+    session, folders = QuorateSession("s", host), rows.Rows.folders
+    await session.add_items(said("left behind"))
+    await host.kv.namespace("openai_agents").delete("s/~")
+    await session.add_items(said("old"))
 
-        async def add_first(*args: Any) -> Any:
-            await QuorateSession("s", host).add_items(said("new"))
-            async for folder in folders(*args):
-                yield folder
+    async def add_first(*args: Any) -> Any:
+        await QuorateSession("s", host).add_items(said("new"))
+        async for folder in folders(*args):
+            yield folder
 
-        monkeypatch.setattr(rows.Rows, "folders", add_first)
-        await session.clear_session()
-        assert await session.get_items() == said("new") and len(await stored(host)) == 2
-
-    on_hosts(1, story)
+    monkeypatch.setattr(rows.Rows, "folders", add_first)
+    await session.clear_session()
+    assert await session.get_items() == said("new") and len(await stored(host)) == 2
 
 
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_a_store_agrees_with_a_dict(count: int) -> None:
-    on_hosts(count, lambda *h: contracts.store_agrees_with_a_dict(QuorateStore(h[-1]), count, 40))
+    on_hosts(lambda *h: contracts.store_agrees_with_a_dict(QuorateStore(h[-1]), count, 40), count)
 
 
 def test_a_store_takes_large_batches() -> None:
-    on_hosts(1, lambda host: contracts.store_takes_large_batches(QuorateStore(host)))
+    on_hosts(lambda host: contracts.store_takes_large_batches(QuorateStore(host)), 1)
 
 
-def test_values_can_be_larger_than_a_page() -> None:
-    async def story(host: quorate.Host) -> None:
-        await contracts.large_values_fit(host, 15 << 20)
-        with pytest.raises(quorate.LimitExceeded):
-            await QuorateSession("s", host).add_items(said("x" * (33 << 20)))
-        assert await stored(host) == []
-
-    on_hosts(1, story)
+async def test_values_can_be_larger_than_a_page(host: quorate.Host, /) -> None:
+    await contracts.large_values_fit(host, 15 << 20)
+    with pytest.raises(quorate.LimitExceeded):
+        await QuorateSession("s", host).add_items(said("x" * (33 << 20)))
+    assert await stored(host) == []
 
 
-def test_the_cluster_deletes_expired_entries() -> None:
-    async def story(host: quorate.Host) -> None:
-        store = QuorateStore(host, default_collection="c", seed={"c": {"kept": {}}})
-        await store.put("brief", {}, ttl=1e-6)
-        assert await store.keys() == ["kept"]
-        await store.put("later", {}, ttl=2)
-        await elapse(3)
-        assert await stored(host, "key_value") == ["c/kept"]
-
-    on_hosts(1, story)
+async def test_the_cluster_deletes_expired_entries(host: quorate.Host, /) -> None:
+    store = QuorateStore(host, default_collection="c", seed={"c": {"kept": {}}})
+    await store.put("brief", {}, ttl=1e-6)
+    assert await store.keys() == ["kept"]
+    await store.put("later", {}, ttl=2)
+    await elapse(3)
+    assert await stored(host, "key_value") == ["c/kept"]
 
 
-def test_bad_arguments() -> None:
-    async def story(host: quorate.Host) -> None:
-        assert isinstance(QuorateSession("s", host), Session)
-        for make in (
-            lambda: QuorateSession(7, host),
-            lambda: QuorateSession("s", "127.0.0.1:1"),
-            lambda: QuorateSession("s", host, ttl=0),
-            lambda: QuorateSession("s", host, ttl="1"),
-            lambda: QuorateSession("s", host, namespace="quorate"),
-            lambda: QuorateStore(host, namespace=""),
-            lambda: QuorateStore(host, token="t"),
-        ):
-            with pytest.raises(quorate.UsageError):
-                make()
-        with pytest.raises(TypeError):
-            await QuorateSession("s", host).add_items([*said(1), {"content": object()}])
-        assert await stored(host) == []
-
-    on_hosts(1, story)
+async def test_bad_arguments(host: quorate.Host, /) -> None:
+    assert isinstance(QuorateSession("s", host), Session)
+    for make in (
+        lambda: QuorateSession(7, host),
+        lambda: QuorateSession("s", "127.0.0.1:1"),
+        lambda: QuorateSession("s", host, ttl=0),
+        lambda: QuorateSession("s", host, ttl="1"),
+        lambda: QuorateSession("s", host, namespace="quorate"),
+        lambda: QuorateStore(host, namespace=""),
+        lambda: QuorateStore(host, token="t"),
+    ):
+        with pytest.raises(quorate.UsageError):
+            make()
+    with pytest.raises(TypeError):
+        await QuorateSession("s", host).add_items([*said(1), {"content": object()}])
+    assert await stored(host) == []
 
 
 @pytest.mark.parametrize(

@@ -73,17 +73,16 @@ async def test_hostile_requests_are_refused_and_change_nothing(
     assert (await http.get(f"{url}/v1/cluster")).status == 200
 
 
-def test_mutated_requests_never_hit_an_unexpected_error() -> None:
+@pytest.mark.runner(run=run)
+async def test_mutated_requests_never_hit_an_unexpected_error(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
     rng = random.Random(7)
-
-    async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        address = url.removeprefix("http://")
-        for _ in range(300):
-            raw = bytearray(rng.choice([HONEST, *HOSTILE[:20]])[:400])
-            for _ in range(rng.randint(1, 4)):
-                raw[rng.randrange(len(raw))] = rng.randrange(256)
-            status = await status_of(address, bytes(raw))
-            assert status != 500, bytes(raw)
-        assert (await http.get(f"{url}/v1/cluster")).status == 200
-
-    run(scenario)
+    address = url.removeprefix("http://")
+    for _ in range(300):
+        raw = bytearray(rng.choice([HONEST, *HOSTILE[:20]])[:400])
+        for _ in range(rng.randint(1, 4)):
+            raw[rng.randrange(len(raw))] = rng.randrange(256)
+        status = await status_of(address, bytes(raw))
+        assert status != 500, bytes(raw)
+    assert (await http.get(f"{url}/v1/cluster")).status == 200

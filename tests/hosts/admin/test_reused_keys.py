@@ -30,7 +30,7 @@ DIFFERENT = [
 ]
 
 
-def with_cluster(count, scenario):
+def with_cluster(scenario, count):
     async def main():
         async with Cluster.local(count, **SLOW) as cluster, aiohttp.ClientSession() as http:
             for host in cluster.hosts.values():
@@ -67,66 +67,59 @@ def test_a_different_body_is_refused_by_every_host(count, monkeypatch):
         assert (await ask(last, "DELETE", "stores/carts/keys/k"))[0] == 422
         assert (await ask(last, "PUT", "kv/k?version=1", 1))[0] == 422
 
-    with_cluster(count, scenario)
+    with_cluster(scenario, count)
 
 
-def test_every_route_with_contents_compares_them():
+@pytest.mark.runner(1, run=with_cluster)
+async def test_every_route_with_contents_compares_them(cluster, ask, /):
     """Two requests that nothing but the check looks at: the handler never decides."""
+    fingerprints = cluster.hosts["a"]._admin._server.app[idempotency.FINGERPRINTS]
+    claim = fingerprints.claim
 
-    async def scenario(cluster, ask):
-        fingerprints = cluster.hosts["a"]._admin._server.app[idempotency.FINGERPRINTS]
-        claim = fingerprints.claim
+    async def used_before(scope, key, digest, timeout_s, **how):
+        await claim(scope, key, b"another request", timeout_s, **how)
+        return await claim(scope, key, digest, timeout_s, **how)
 
-        async def used_before(scope, key, digest, timeout_s, **how):
-            await claim(scope, key, b"another request", timeout_s, **how)
-            return await claim(scope, key, digest, timeout_s, **how)
-
-        fingerprints.claim = used_before
-        changing = [one for one in OPERATIONS if one.is_audited and one.has_body]
-        assert len(changing) > 20
-        for operation in changing:
-            path, body = CHANGES[operation.identifier]
-            assert (await ask("a", operation.method, path, body))[0] == 422, path
-
-    with_cluster(1, scenario)
+    fingerprints.claim = used_before
+    changing = [one for one in OPERATIONS if one.is_audited and one.has_body]
+    assert len(changing) > 20
+    for operation in changing:
+        path, body = CHANGES[operation.identifier]
+        assert (await ask("a", operation.method, path, body))[0] == 422, path
 
 
-def test_what_counts_as_the_same_request():
-    async def scenario(cluster, ask):
-        first = await ask("a", "PUT", "kv/k", data='{"a": 1, "b": [2]}')
-        assert await ask("a", "PUT", "kv/k?timeout=20", data='{"b":[ 2 ],"a":1}') == first
-        assert (await ask("a", "PUT", "kv/other", 5))[0] == 200, "a key belongs to its path"
-        assert (await ask("a", "PUT", "kv/x?version=0", 1, key="k-2"))[0] == 200
-        assert (await ask("a", "PUT", "kv/y?version=0", 1, key="k-2"))[0] == 422
-        assert (await ask("a", "PUT", "kv/y?version=0", 1, key="k-3"))[0] == 200
-        kv = cluster.hosts["a"].kv
-        assert await kv.put("p", 1, request_id="r") == await kv.put("p", 2, request_id="r")
-
-    with_cluster(1, scenario)
+@pytest.mark.runner(1, run=with_cluster)
+async def test_what_counts_as_the_same_request(cluster, ask, /):
+    first = await ask("a", "PUT", "kv/k", data='{"a": 1, "b": [2]}')
+    assert await ask("a", "PUT", "kv/k?timeout=20", data='{"b":[ 2 ],"a":1}') == first
+    assert (await ask("a", "PUT", "kv/other", 5))[0] == 200, "a key belongs to its path"
+    assert (await ask("a", "PUT", "kv/x?version=0", 1, key="k-2"))[0] == 200
+    assert (await ask("a", "PUT", "kv/y?version=0", 1, key="k-2"))[0] == 422
+    assert (await ask("a", "PUT", "kv/y?version=0", 1, key="k-3"))[0] == 200
+    kv = cluster.hosts["a"].kv
+    assert await kv.put("p", 1, request_id="r") == await kv.put("p", 2, request_id="r")
 
 
-def test_an_invalid_request_does_not_use_up_its_key():
-    async def scenario(cluster, ask):
-        for wrong in ({"valeu": 1}, {"priority": "now"}):
-            assert (await ask("a", "POST", "queues/q/jobs", wrong))[0] == 400
-        assert (await ask("b", "POST", "queues/q/jobs", {"value": 1}))[0] == 202
-        assert (await ask("a", "POST", "queues/q/jobs", {"value": 2}))[0] == 422
-
-    with_cluster(2, scenario)
+@pytest.mark.runner(2, run=with_cluster)
+async def test_an_invalid_request_does_not_use_up_its_key(cluster, ask, /):
+    for wrong in ({"valeu": 1}, {"priority": "now"}):
+        assert (await ask("a", "POST", "queues/q/jobs", wrong))[0] == 400
+    assert (await ask("b", "POST", "queues/q/jobs", {"value": 1}))[0] == 202
+    assert (await ask("a", "POST", "queues/q/jobs", {"value": 2}))[0] == 422
 
 
-def test_eventual_writes_are_served_and_checked_without_a_majority(monkeypatch):
-    async def scenario(cluster, ask):
-        with monkeypatch.context() as patch:
-            patch.setattr("quorate.hosts.admin.idempotency.OPTIONAL_WAIT_S", 10.0)
-            assert (await ask("b", "PUT", "stores/carts/keys/before", 1))[0] == 200
-        await cluster.hosts["a"].kv.get("caught up")
-        await cluster.kill("b")
-        assert (await ask("a", "PUT", "stores/carts/keys/before", 2))[0] == 422
-        statuses = [(await ask("a", "PUT", "stores/carts/keys/k", n))[0] for n in (1, 2, 1)]
-        assert statuses == [200, 422, 200]
-
-    with_cluster(2, scenario)
+@pytest.mark.runner(2, run=with_cluster)
+async def test_eventual_writes_are_served_and_checked_without_a_majority(
+    cluster, ask, /, monkeypatch
+):
+    with monkeypatch.context() as patch:
+        patch.setattr("quorate.hosts.admin.idempotency.OPTIONAL_WAIT_S", 10.0)
+        assert (await ask("b", "PUT", "stores/carts/keys/before", 1))[0] == 200
+    await cluster.hosts["a"].kv.get("caught up")
+    await cluster.kill("b")
+    assert (await ask("a", "PUT", "stores/carts/keys/before", 2))[0] == 422
+    statuses = [(await ask("a", "PUT", "stores/carts/keys/k", n))[0] for n in (1, 2, 1)]
+    assert statuses == [200, 422, 200]
 
 
 def test_the_injected_bug_of_one_fingerprint_for_all_requests_hides_a_body(monkeypatch):
@@ -138,4 +131,4 @@ def test_the_injected_bug_of_one_fingerprint_for_all_requests_hides_a_body(monke
     async def scenario(cluster, ask):
         assert [(await ask("a", "PUT", "kv/k", n))[0] for n in (1, 2)] == [200, 200]
 
-    with_cluster(1, scenario)
+    with_cluster(scenario, 1)

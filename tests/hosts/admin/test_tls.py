@@ -35,7 +35,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> MutualTls:
     return dev_certificates(tmp_path_factory.mktemp("tls"), ["localhost"])["localhost"]
 
 
-def over_https(files: MutualTls, scenario: Callable[[Host], Awaitable[None]]) -> None:
+def over_https(scenario: Callable[[Host], Awaitable[None]], files: MutualTls) -> None:
     async def whole() -> None:
         tls = TlsFiles(str(files.cert), str(files.key))
         async with served(admin="localhost:0", admin_token=TOKEN, admin_tls=tls) as host:
@@ -44,24 +44,24 @@ def over_https(files: MutualTls, scenario: Callable[[Host], Awaitable[None]]) ->
     run_real(whole())
 
 
-def test_the_command_asks_by_https_whom_it_can_believe(files: MutualTls) -> None:
-    async def scenario(host: Host) -> None:
-        assert host.admin_address.startswith("https://localhost:")
-        for address in (host.admin_address, host.admin_address.removeprefix("https://")):
-            async with AdminClient(address, TOKEN, 30, str(files.ca)) as client:
-                assert (await client.ask("GET", "/v1/cluster"))["host"] == "a"
-                counts = (await client.ask("GET", "/v1/statistics"))["admin"]
-                assert counts["certificates"]["own_ends_at"] > 0
-        async with AdminClient(host.admin_address, TOKEN, 30) as client:
-            with pytest.raises(Problem, match="pass --ca with the CA file") as refused:
-                await client.ask("PUT", "/v1/kv/k", body=1)
-            assert refused.value.outcome == "not_applied"
-        async with AdminClient(host.admin_address.replace("https", "http"), TOKEN, 30) as client:
-            with pytest.raises(Problem, match="if it serves HTTPS"):
-                await client.ask("GET", "/v1/cluster")
-        assert await contents(host) == {}
-
-    over_https(files, scenario)
+@pytest.mark.runner(run=over_https, forward=["files"])
+async def test_the_command_asks_by_https_whom_it_can_believe(
+    host: Host, /, files: MutualTls
+) -> None:
+    assert host.admin_address.startswith("https://localhost:")
+    for address in (host.admin_address, host.admin_address.removeprefix("https://")):
+        async with AdminClient(address, TOKEN, 30, str(files.ca)) as client:
+            assert (await client.ask("GET", "/v1/cluster"))["host"] == "a"
+            counts = (await client.ask("GET", "/v1/statistics"))["admin"]
+            assert counts["certificates"]["own_ends_at"] > 0
+    async with AdminClient(host.admin_address, TOKEN, 30) as client:
+        with pytest.raises(Problem, match="pass --ca with the CA file") as refused:
+            await client.ask("PUT", "/v1/kv/k", body=1)
+        assert refused.value.outcome == "not_applied"
+    async with AdminClient(host.admin_address.replace("https", "http"), TOKEN, 30) as client:
+        with pytest.raises(Problem, match="if it serves HTTPS"):
+            await client.ask("GET", "/v1/cluster")
+    assert await contents(host) == {}
 
 
 def test_a_failed_tls_handshake_logs_one_line(
@@ -74,24 +74,24 @@ def test_a_failed_tls_handshake_logs_one_line(
         assert b"HTTP" not in await reader.read()
         writer.close()
 
-    over_https(files, scenario)
+    over_https(scenario, files)
     (line,) = admin_log(caplog)
     assert line.startswith("refused: a connection from ") and "could not be established" in line
 
 
-def test_the_token_never_follows_a_leader_into_clear_text(files: MutualTls) -> None:
-    async def scenario(host: Host) -> None:
-        async with served("b", admin_token=TOKEN) as in_clear:
-            calls = record_calls(in_clear)
-            await announce(host, "b", in_clear.admin_address)
-            spy(host, "transfer_leadership", side_effect=NotLeader("b leads", leader="b"))
-            async with AdminClient(host.admin_address, TOKEN, 30, str(files.ca)) as client:
-                with pytest.raises(Problem, match="b leads") as refused:
-                    await client.ask("POST", "/v1/leader:transfer")
-            assert refused.value.body["leader"]["admin"] == in_clear.admin_address
-            assert calls == []
-
-    over_https(files, scenario)
+@pytest.mark.runner(run=over_https, forward=["files"])
+async def test_the_token_never_follows_a_leader_into_clear_text(
+    host: Host, /, files: MutualTls
+) -> None:
+    async with served("b", admin_token=TOKEN) as in_clear:
+        calls = record_calls(in_clear)
+        await announce(host, "b", in_clear.admin_address)
+        spy(host, "transfer_leadership", side_effect=NotLeader("b leads", leader="b"))
+        async with AdminClient(host.admin_address, TOKEN, 30, str(files.ca)) as client:
+            with pytest.raises(Problem, match="b leads") as refused:
+                await client.ask("POST", "/v1/leader:transfer")
+        assert refused.value.body["leader"]["admin"] == in_clear.admin_address
+        assert calls == []
 
 
 @pytest.mark.runner(run=run_real)

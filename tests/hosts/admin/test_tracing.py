@@ -53,24 +53,22 @@ async def test_each_request_of_a_connection_has_its_own():
         assert had("blocking") == [ORDER], "in a real thread"
 
 
-def test_each_call_of_a_client_has_its_own():
-    async def scenario():
-        async with served() as (host, _), quorate.connect(host.admin_address, **PATIENT) as client:
-            one = client.agents.get(Witness, "one")
-            for block in (an_order, nullcontext):
-                with block():
-                    one.tell.note("tell")
-                    one.options(delivery="exactly_once").tell.note("held")
-            for block in (an_order, nullcontext):
-                with block():
-                    await one.options(retry=2).note("ask")
-                    assert [piece async for piece in one.pieces()] == [1]
-                    run = await client.runs.start(one.job(0))
-                with suppress(ValueError):  # the first one fails
-                    await run
-            await until(lambda: NOTHING in had("held"))
-
-    run_real(scenario())
+@pytest.mark.runner(run=run_real)
+async def test_each_call_of_a_client_has_its_own():
+    async with served() as (host, _), quorate.connect(host.admin_address, **PATIENT) as client:
+        one = client.agents.get(Witness, "one")
+        for block in (an_order, nullcontext):
+            with block():
+                one.tell.note("tell")
+                one.options(delivery="exactly_once").tell.note("held")
+        for block in (an_order, nullcontext):
+            with block():
+                await one.options(retry=2).note("ask")
+                assert [piece async for piece in one.pieces()] == [1]
+                run = await client.runs.start(one.job(0))
+            with suppress(ValueError):  # the first one fails
+                await run
+        await until(lambda: NOTHING in had("held"))
     for place in ("tell", "held", "ask", "stream", "step"):
         assert list(dict.fromkeys(had(place))) == [ORDER, NOTHING], place  # attempts may repeat
 

@@ -146,25 +146,22 @@ async def test_an_ask_that_comes_around_is_refused_unless_it_is_shared(
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_deadlock_is_detected_and_one_agent_gets_the_error(
+async def test_a_deadlock_is_detected_and_one_agent_gets_the_error(
     harness: AgentCluster, at: str
 ) -> None:
-    async def scenario() -> None:
-        a, _, _ = harness.hosts
-        names = [harness.name() for _ in range(3)]
-        for number, name in enumerate(names):
-            await a.agents.start(Circle, name, hints={"host": "a" if number else at})
-        ring = list(zip(names, [*names[1:], names[0]], strict=True))
-        answers = await asyncio.gather(
-            *(a.agents.get(name).meet(following, len(names)) for name, following in ring),
-            return_exceptions=True,
-        )
-        refused = [one for one in answers if isinstance(one, CircularAsk)]
-        assert len(refused) == 1, answers
-        assert all(name in str(refused[0]) for name in names)
-
     Circle.arrived = 0
-    harness.run(scenario())
+    a, _, _ = harness.hosts
+    names = [harness.name() for _ in range(3)]
+    for number, name in enumerate(names):
+        await a.agents.start(Circle, name, hints={"host": "a" if number else at})
+    ring = list(zip(names, [*names[1:], names[0]], strict=True))
+    answers = await asyncio.gather(
+        *(a.agents.get(name).meet(following, len(names)) for name, following in ring),
+        return_exceptions=True,
+    )
+    refused = [one for one in answers if isinstance(one, CircularAsk)]
+    assert len(refused) == 1, answers
+    assert all(name in str(refused[0]) for name in names)
 
 
 @pytest.mark.parametrize("at", ["a", "b"])

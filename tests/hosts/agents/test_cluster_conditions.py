@@ -12,7 +12,6 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.faults import slow_disk
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import run_scenario
 
 FAULT_S = 8.0
 LINK_BYTES_PER_S = 300_000
@@ -155,18 +154,14 @@ async def overload(cluster, rng):
 
 @pytest.mark.parametrize("fault", [slow_disks, overload])
 @pytest.mark.parametrize("hosts", [1, 5])
-def test_the_guarantees_hold(hosts, fault, seed=0):
+async def test_the_guarantees_hold(hosts, fault, seed=0):
     STEPS.clear()
-
-    async def scenario():
-        loop, rng = asyncio.get_running_loop(), random.Random(seed)
-        async with VirtualCluster(hosts, {}, seed=seed, loop=loop) as cluster:
-            for host in cluster.hosts.values():
-                host.agents.register(Order)
-                host.agents.register(Depot)
-                await host.agents.ready(30)
-            pair = rng.choices(list(cluster.hosts.values()), k=2)
-            users = [use(*pair) for use in (child_runs, job_order, paused_schedule, owner_link)]
-            await asyncio.gather(fault(cluster, rng), *users)
-
-    run_scenario(scenario())
+    loop, rng = asyncio.get_running_loop(), random.Random(seed)
+    async with VirtualCluster(hosts, {}, seed=seed, loop=loop) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Order)
+            host.agents.register(Depot)
+            await host.agents.ready(30)
+        pair = rng.choices(list(cluster.hosts.values()), k=2)
+        users = [use(*pair) for use in (child_runs, job_order, paused_schedule, owner_link)]
+        await asyncio.gather(fault(cluster, rng), *users)

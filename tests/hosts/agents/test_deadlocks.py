@@ -69,24 +69,19 @@ async def test_a_circle_is_found_behind_a_full_mailbox(harness: AgentCluster, at
     assert await asyncio.gather(*others) == ["answer"] * 200
 
 
-def test_a_circle_of_very_many_is_found(harness: AgentCluster) -> None:
-    async def scenario() -> None:
-        a = harness.hosts[0].agents
-        names = [harness.name() for _ in range(120)]
-        for number, name in enumerate(names):
-            await a.start(Circle, name, hints={"host": "b" if number == 7 else "a"})
-        ring = zip(names, [*names[1:], names[0]], strict=True)
-        answers = await asyncio.gather(
-            *(
-                a.get(name).options(timeout=20).meet(following, len(names))
-                for name, following in ring
-            ),
-            return_exceptions=True,
-        )
-        assert sum(isinstance(one, CircularAsk) for one in answers) == 1, answers
-
+@pytest.mark.runner(fixture="harness")
+async def test_a_circle_of_very_many_is_found(harness: AgentCluster) -> None:
     Circle.arrived = 0
-    harness.run(scenario())
+    a = harness.hosts[0].agents
+    names = [harness.name() for _ in range(120)]
+    for number, name in enumerate(names):
+        await a.start(Circle, name, hints={"host": "b" if number == 7 else "a"})
+    ring = zip(names, [*names[1:], names[0]], strict=True)
+    answers = await asyncio.gather(
+        *(a.get(name).options(timeout=20).meet(following, len(names)) for name, following in ring),
+        return_exceptions=True,
+    )
+    assert sum(isinstance(one, CircularAsk) for one in answers) == 1, answers
 
 
 @pytest.mark.runner(fixture="harness")

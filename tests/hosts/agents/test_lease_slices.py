@@ -30,36 +30,34 @@ async def start_agents(cluster: VirtualCluster):
 
 @pytest.mark.parametrize("slice_agents", [SLICE, AGENTS], ids=["sliced", "injected-no-slices"])
 @pytest.mark.parametrize(("state", "method"), [("held", "nudge"), ("lost", "drop")])
-def test_agents_handled_per_loop_iteration(
+@pytest.mark.runner(run=run)
+async def test_agents_handled_per_loop_iteration(
     monkeypatch: pytest.MonkeyPatch, state: str, method: str, slice_agents: int
 ) -> None:
     monkeypatch.setattr(time_slicing, "SLICE_ITEMS_MAX", slice_agents)
+    async with VirtualCluster.local(1) as cluster:
+        host, parts = await start_agents(cluster)
+        counts, original = [0], getattr(Activation, method)
 
-    async def scenario() -> None:
-        async with VirtualCluster.local(1) as cluster:
-            host, parts = await start_agents(cluster)
-            counts, original = [0], getattr(Activation, method)
+        def counting(*args: object) -> object:
+            counts[-1] += 1
+            return original(*args)
 
-            def counting(*args: object) -> object:
-                counts[-1] += 1
-                return original(*args)
-
-            monkeypatch.setattr(Activation, method, counting)
-            if state == "lost":
-                parts.lease.on_gone([parts.lease.lease])
-            else:
-                parts.lease._become("held")
-            for _ in range(AGENTS):
-                counts.append(0)
-                await asyncio.sleep(0)
-            assert (sum(counts), max(counts)) == (AGENTS, slice_agents)
-            assert await host.agents.get("idle:0").ping() == "pong"
-
-    run(scenario())
+        monkeypatch.setattr(Activation, method, counting)
+        if state == "lost":
+            parts.lease.on_gone([parts.lease.lease])
+        else:
+            parts.lease._become("held")
+        for _ in range(AGENTS):
+            counts.append(0)
+            await asyncio.sleep(0)
+        assert (sum(counts), max(counts)) == (AGENTS, slice_agents)
+        assert await host.agents.get("idle:0").ping() == "pong"
 
 
 @pytest.mark.parametrize("waits", [True, False], ids=["waits", "injected-early-lease"])
-def test_no_agent_of_a_lost_lease_may_act_however_slow_the_slices_are(
+@pytest.mark.runner(run=run)
+async def test_no_agent_of_a_lost_lease_may_act_however_slow_the_slices_are(
     monkeypatch: pytest.MonkeyPatch, waits: bool
 ) -> None:
     monkeypatch.setattr(time_slicing, "SLICE_ITEMS_MAX", SLICE)
@@ -68,21 +66,18 @@ def test_no_agent_of_a_lost_lease_may_act_however_slow_the_slices_are(
     def slowly(loop: asyncio.AbstractEventLoop, *args: object) -> None:
         loop.call_later(0.1, in_slices, loop, *args)
 
-    async def scenario() -> bool:
-        async with VirtualCluster.local(1) as cluster:
-            _, parts = await start_agents(cluster)
-            former = list(parts.activations.here.values())
-            monkeypatch.setattr(time_slicing, "in_slices", slowly)
-            # Otherwise the new bindings would end the activations before the slices do.
-            monkeypatch.setattr(parts.activations, "on_changes", lambda changes: None)
-            parts.lease.on_gone([parts.lease.lease])
-            if not waits:
-                parts.lease.released.set()
-            could_act = False
-            for _ in range(100):
-                could_act |= any(activation.holds for activation in former)
-                await asyncio.sleep(0.05)  # tidy-ok: virtual time
-            assert parts.lease.valid()
-            return could_act
-
-    assert run(scenario()) is not waits
+    async with VirtualCluster.local(1) as cluster:
+        _, parts = await start_agents(cluster)
+        former = list(parts.activations.here.values())
+        monkeypatch.setattr(time_slicing, "in_slices", slowly)
+        # Otherwise the new bindings would end the activations before the slices do.
+        monkeypatch.setattr(parts.activations, "on_changes", lambda changes: None)
+        parts.lease.on_gone([parts.lease.lease])
+        if not waits:
+            parts.lease.released.set()
+        could_act = False
+        for _ in range(100):
+            could_act |= any(activation.holds for activation in former)
+            await asyncio.sleep(0.05)  # tidy-ok: virtual time
+        assert parts.lease.valid()
+        assert could_act is not waits

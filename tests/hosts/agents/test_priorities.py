@@ -42,22 +42,20 @@ def test_as_a_whole_it_is_in_the_order_of_arrival() -> None:
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_busy_agent_takes_what_is_urgent_first(harness: AgentCluster, at: str) -> None:
-    async def scenario() -> None:
-        a = harness.hosts[0]
-        name = harness.name()
-        scribe: Any = await a.agents.start(Scribe, name, hints={"host": at})
-        held = scribe.ask.hold()
-        here = next(host for host in harness.hosts if host.id == at).runtime.agents.here
-        await until(lambda: name in here and getattr(here[name].agent, "gate", None))
-        for number in range(3):
-            for priority in ("low", "normal", "high"):
-                scribe.options(priority=priority).tell.note(f"{priority} {number}")
-        await until(lambda: len(here[name].queue) == 9)
-        here[name].agent.gate.set()
-        await held
-        await until(lambda: len(here[name].agent.lines) == 9)
-        lines = await scribe.read()
-        assert lines == [f"{one} {at}" for one in ("high", "normal", "low") for at in range(3)]
-
-    harness.run(scenario())
+@pytest.mark.runner(fixture="harness")
+async def test_a_busy_agent_takes_what_is_urgent_first(harness: AgentCluster, at: str) -> None:
+    a = harness.hosts[0]
+    name = harness.name()
+    scribe: Any = await a.agents.start(Scribe, name, hints={"host": at})
+    held = scribe.ask.hold()
+    here = next(host for host in harness.hosts if host.id == at).runtime.agents.here
+    await until(lambda: name in here and getattr(here[name].agent, "gate", None))
+    for number in range(3):
+        for priority in ("low", "normal", "high"):
+            scribe.options(priority=priority).tell.note(f"{priority} {number}")
+    await until(lambda: len(here[name].queue) == 9)
+    here[name].agent.gate.set()
+    await held
+    await until(lambda: len(here[name].agent.lines) == 9)
+    lines = await scribe.read()
+    assert lines == [f"{one} {at}" for one in ("high", "normal", "low") for at in range(3)]

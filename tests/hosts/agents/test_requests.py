@@ -102,11 +102,8 @@ async def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
     assert await shop.sell() == 1
 
 
-def test_answers_are_forgotten_after_an_hour() -> None:
-    async def scenario() -> None:  # on a host of its own: nobody else keeps answers there
-        async with VirtualCluster.local(1, **FAST) as cluster:
-            await on_host(cluster.hosts["a"])
-
+@pytest.mark.runner(run=run_scenario)
+async def test_answers_are_forgotten_after_an_hour() -> None:
     async def on_host(host: Host) -> None:
         keeper: Any = await host.agents.start(Keeper, "keeper")
         group = host.runtime.group
@@ -132,4 +129,5 @@ def test_answers_are_forgotten_after_an_hour() -> None:
                 "x" * (deduplication.ANSWER_BYTES_MAX + 1)
             )
 
-    run_scenario(scenario())
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        await on_host(cluster.hosts["a"])

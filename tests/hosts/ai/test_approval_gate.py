@@ -160,38 +160,29 @@ SERVER = MCPServerTool(id="bank", url="http://127.0.0.1:9/mcp")  # refused befor
         (caps.NativeTool(replace(SERVER, allowed_tools=["look"])), "look", "mcp_server:bank"),
     ],
 )
-def test_a_name_that_cannot_be_held_back_is_refused_before_any_request(
+async def test_a_name_that_cannot_be_held_back_is_refused_before_any_request(
     tool, name, text, monkeypatch
 ):
-    async def scenario():
-        async with one_on_b(Shop) as (_, chat):
-            with pytest.raises(quorate.UsageError, match=text):
-                await chat.say('call pay {"cents": 1}')
-            assert (ASKED, PAID) == ([], [])
-
     offer(monkeypatch, look, tool, ask=[name])
-    run_scenario(scenario())
+    async with one_on_b(Shop) as (_, chat):
+        with pytest.raises(quorate.UsageError, match=text):
+            await chat.say('call pay {"cents": 1}')
+        assert (ASKED, PAID) == ([], [])
 
 
-def test_a_tool_that_is_hidden_at_first_is_not_unknown(monkeypatch):
-    async def scenario():
-        async with one_on_b(Shop) as (_, chat):
-            assert (await chat.say("hello")).output == "re hello"
-
+async def test_a_tool_that_is_hidden_at_first_is_not_unknown(monkeypatch):
     hidden = bank().filtered(lambda ctx, tool: False).prefixed("x")
     deferred = caps.Capability(tools=[look], id="shelf", description="Goods", defer_loading=True)
     offer(monkeypatch, hidden, deferred, ask=["x_pay", "look"])
-    run_scenario(scenario())
+    async with one_on_b(Shop) as (_, chat):
+        assert (await chat.say("hello")).output == "re hello"
 
 
-def test_a_call_that_ran_before_it_needed_approval_is_not_repeated(monkeypatch):
-    async def scenario():
-        async with one_on_b(Shop) as (cluster, chat):
-            answer = chat.options(timeout=30, retry=30).say('call pay {"cents": 1}')
-            assert await anext(answer) == "got"
-            monkeypatch.setattr(Shop, "ask_first", ["pay", "unknown"])
-            await cluster.kill("b")
-            assert ([token async for token in answer], PAID) == ([" receipt-1"], [1])
-
+async def test_a_call_that_ran_before_it_needed_approval_is_not_repeated(monkeypatch):
     offer(monkeypatch, WAYS["capability"][0])
-    run_scenario(scenario())
+    async with one_on_b(Shop) as (cluster, chat):
+        answer = chat.options(timeout=30, retry=30).say('call pay {"cents": 1}')
+        assert await anext(answer) == "got"
+        monkeypatch.setattr(Shop, "ask_first", ["pay", "unknown"])
+        await cluster.kill("b")
+        assert ([token async for token in answer], PAID) == ([" receipt-1"], [1])

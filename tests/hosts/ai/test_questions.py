@@ -55,32 +55,30 @@ class Album(Eye):
 
 
 @pytest.mark.parametrize("part_bytes", [files.PART_BYTES, 40])
-def test_files_reach_the_model_and_survive_failover_export_fork_and_cut(part_bytes, monkeypatch):
+async def test_files_reach_the_model_and_survive_failover_export_fork_and_cut(
+    part_bytes, monkeypatch
+):
     monkeypatch.setattr(files, "PART_BYTES", part_bytes)
     question = ["What?", picture(100), ImageUrl("https://example.com/a.png")]
     shown = "What?\n[image/png, 100 bytes]\n[https://example.com/a.png]"
-
-    async def scenario():
-        async with one_on_b(Eye) as (cluster, chat):
-            answer = asyncio.ensure_future(chat.say(question))
-            await pause(0.5)
-            assert [one.text for one in await chat.pending()] == [shown]
-            await cluster.kill("b")
-            await answer
-            saved = json.loads(json.dumps([entry async for entry in chat.export()]))
-            if len(saved) == 1:
-                request, _ = ModelMessagesTypeAdapter.validate_json(saved[0]["exchange"])
-                assert request.parts[0].content[1].data == picture(100).data
-            loaded = cluster.hosts["a"].agents.get(Eye, "loaded")
-            await loaded.load(saved)
-            twin = await chat.fork("twin")
-            await chat.cut(1)
-            for one in (chat, loaded, twin):
-                await one.say("And?")
-                assert (await texts(one))[0] == shown
-            assert [[picture(100).data]] * 5 == ASKED
-
-    run_scenario(scenario())
+    async with one_on_b(Eye) as (cluster, chat):
+        answer = asyncio.ensure_future(chat.say(question))
+        await pause(0.5)
+        assert [one.text for one in await chat.pending()] == [shown]
+        await cluster.kill("b")
+        await answer
+        saved = json.loads(json.dumps([entry async for entry in chat.export()]))
+        if len(saved) == 1:
+            request, _ = ModelMessagesTypeAdapter.validate_json(saved[0]["exchange"])
+            assert request.parts[0].content[1].data == picture(100).data
+        loaded = cluster.hosts["a"].agents.get(Eye, "loaded")
+        await loaded.load(saved)
+        twin = await chat.fork("twin")
+        await chat.cut(1)
+        for one in (chat, loaded, twin):
+            await one.say("And?")
+            assert (await texts(one))[0] == shown
+        assert [[picture(100).data]] * 5 == ASKED
 
 
 async def test_the_oldest_files_make_room_and_their_messages_stay():

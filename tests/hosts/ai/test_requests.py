@@ -21,6 +21,7 @@ from quorate.ai import Chat, events_of
 from quorate.hosts.agents.runs.replay import body
 from quorate.hosts.agents.runs.rows import StepRow
 from quorate.hosts.ai import private_api
+from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PARROT, pay
@@ -91,7 +92,7 @@ def test_the_limits_of_answers_do_not_truncate_a_summary():
 
 
 @pytest.mark.parametrize("has_bug", [False, True])
-def test_a_replay_adds_no_spans(has_bug, monkeypatch):
+async def test_a_replay_adds_no_spans(has_bug, monkeypatch):
     if has_bug:
         monkeypatch.setattr(pydantic_ai.durable_exec, "replay_scope", nullcontext)
     exporter, provider = InMemorySpanExporter(), TracerProvider()
@@ -106,15 +107,12 @@ def test_a_replay_adds_no_spans(has_bug, monkeypatch):
             await quorate.receive("go")
             await agent.run("more")
 
-    async def scenario():
-        async with one_on_b(Desk) as (cluster, desk):
-            run = await cluster.hosts["a"].runs.start(desk.work())
-            await pause(8)
-            await cluster.kill("b")
-            await run.send("go", retry=5)
-            await run
-
-    run_scenario(scenario())
+    async with one_on_b(Desk) as (cluster, desk):
+        run = await cluster.hosts["a"].runs.start(desk.work())
+        await pause(8)
+        await cluster.kill("b")
+        await run.send("go", retry=5)
+        await run
     # Two agent runs, three requests and one tool call.
     assert len(exporter.get_finished_spans()) == (10 if has_bug else 6)
 
@@ -122,51 +120,45 @@ def test_a_replay_adds_no_spans(has_bug, monkeypatch):
 @pytest.mark.parametrize(
     ("kind", "reason"), [(Vercel, "stop"), (Vercel, "content_filter"), (AgUi, "length")]
 )
-def test_every_reader_learns_why_the_model_stopped(kind, reason):
-    async def scenario():
-        async with served(kind, Advice) as (cluster, chat, browser):
-            runs, page = cluster.hosts["a"].runs, browser()
-            run = await runs.start(chat.say(reason))
-            output, _ = reply = await run
-            assert (output, reply.finish_reason) == (f"re {reason}", reason), "a reason is lost"
-            assert is_pair(await runs.get(run.id))
-            for handle in (run, runs.get(run.id)):
-                *_, end = [event async for event in events_of(handle)]
-                assert end.reply.finish_reason == reason
-            assert (await chat.padded(reason)).finish_reason == reason
-            frames = await page.post(page.body(page.message(reason)))
-            final = frames[-2][1] if kind is Vercel else frames[-1][1]["result"]
-            assert final["finishReason"] == reason.replace("_", "-")
-
-    run_scenario(scenario())
+async def test_every_reader_learns_why_the_model_stopped(kind, reason):
+    async with served(kind, Advice) as (cluster, chat, browser):
+        runs, page = cluster.hosts["a"].runs, browser()
+        run = await runs.start(chat.say(reason))
+        output, _ = reply = await run
+        assert (output, reply.finish_reason) == (f"re {reason}", reason), "a reason is lost"
+        assert is_pair(await runs.get(run.id))
+        for handle in (run, runs.get(run.id)):
+            *_, end = [event async for event in events_of(handle)]
+            assert end.reply.finish_reason == reason
+        assert (await chat.padded(reason)).finish_reason == reason
+        frames = await page.post(page.body(page.message(reason)))
+        final = frames[-2][1] if kind is Vercel else frames[-1][1]["result"]
+        assert final["finishReason"] == reason.replace("_", "-")
 
 
-def test_a_replay_has_the_finish_reason():
-    async def scenario():
-        async with one_on_b(Advice) as (cluster, chat):
-            run = await cluster.hosts["a"].runs.start(chat.relay("length"))
-            async for progress in run.watch():
-                if progress.step == "untyped":
-                    assert is_pair(progress.value)
-                    break
-            await cluster.kill("b")
-            await run.send("go", retry=5)
-            assert (await run).finish_reason == "length"
-
-    run_scenario(scenario())
+async def test_a_replay_has_the_finish_reason():
+    async with one_on_b(Advice) as (cluster, chat):
+        run = await cluster.hosts["a"].runs.start(chat.relay("length"))
+        async for progress in run.watch():
+            if progress.step == "untyped":
+                assert is_pair(progress.value)
+                break
+        await cluster.kill("b")
+        await run.send("go", retry=5)
+        assert (await run).finish_reason == "length"
 
 
 def test_a_run_that_drops_the_finish_reason_is_caught(monkeypatch):
     monkeypatch.setattr(body, "note_of", lambda _: "")
     with pytest.raises(AssertionError, match="a reason is lost"):
-        test_every_reader_learns_why_the_model_stopped(Vercel, "length")
+        run_test(test_every_reader_learns_why_the_model_stopped, kind=Vercel, reason="length")
 
 
 def test_a_step_that_drops_the_finish_reason_is_caught(monkeypatch):
     encode = StepRow.encode
     monkeypatch.setattr(StepRow, "encode", lambda row: encode(row._replace(note="")))
     with pytest.raises(quorate.AgentError, match="a reason is lost"):
-        test_a_replay_has_the_finish_reason()
+        run_test(test_a_replay_has_the_finish_reason)
 
 
 def test_an_untested_release_of_pydantic_ai_is_refused(monkeypatch):

@@ -131,17 +131,14 @@ def test_an_interrupted_answer_keeps_its_payment(hosts):
         ),
     ],
 )
-def test_a_failed_answer_keeps_its_payment(text, args, error, expected):
-    async def scenario():
-        async with asked(text, **args) as (_, chat, run):
-            with pytest.raises(Exception, match=error):
-                await run
-            history = [one.text for one in await chat.history()]
-            assert history[0] == text
-            assert all(f"-> {a}" in b for a, b in zip(expected, history[1:], strict=True))
-
+async def test_a_failed_answer_keeps_its_payment(text, args, error, expected):
     BROKEN.update(["model", "tool"])
-    run_scenario(scenario())
+    async with asked(text, **args) as (_, chat, run):
+        with pytest.raises(Exception, match=error):
+            await run
+        history = [one.text for one in await chat.history()]
+        assert history[0] == text
+        assert all(f"-> {a}" in b for a, b in zip(expected, history[1:], strict=True))
 
 
 async def test_an_answer_that_is_too_large_keeps_clipped_results():
@@ -241,14 +238,11 @@ async def test_a_host_of_the_last_release_may_complete_an_answer_that_has_a_draf
         assert await results(chat) == ["receipt-5"]
 
 
-def test_a_waiting_question_sees_the_payments_of_the_answers_before_it():
-    async def scenario():
-        async with asked("pay") as (_, chat, _):
-            await asyncio.gather(chat.say("pay"), chat.say("?"), return_exceptions=True)
-            assert ASKED[-1] == [*["pay", "call", "receipt-5"] * 2, "?"]
-
+async def test_a_waiting_question_sees_the_payments_of_the_answers_before_it():
     BROKEN.add("model")
-    run_scenario(scenario())
+    async with asked("pay") as (_, chat, _):
+        await asyncio.gather(chat.say("pay"), chat.say("?"), return_exceptions=True)
+        assert ASKED[-1] == [*["pay", "call", "receipt-5"] * 2, "?"]
 
 
 @pytest.mark.parametrize("operation", ["fork", "load", "cut"])
@@ -273,16 +267,13 @@ class Redacts(AbstractCapability):
         return "redacted"
 
 
-def test_a_result_that_a_hook_redacts_does_not_reach_the_model(monkeypatch):
-    async def scenario():
-        async with asked("pay,pay ship") as (_, chat, run):
-            await pause(3)
-            await stop(run)
-            first, second, _ = await results(chat)
-            assert first == "redacted" and second in ("redacted", draft.WITHHELD.content)
-
+async def test_a_result_that_a_hook_redacts_does_not_reach_the_model(monkeypatch):
     monkeypatch.setattr(Shop, "tools", (*Shop.tools, Redacts()))
-    run_scenario(scenario())
+    async with asked("pay,pay ship") as (_, chat, run):
+        await pause(3)
+        await stop(run)
+        first, second, _ = await results(chat)
+        assert first == "redacted" and second in ("redacted", draft.WITHHELD.content)
 
 
 def test_injected_bug_drafts_are_not_saved(monkeypatch):

@@ -14,6 +14,7 @@ import quorate
 from quorate.ai import Chat, ChatApp
 from quorate.hosts.ai.web import app
 from quorate.hosts.ai.web.writer import Writer
+from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PAID, pay
@@ -301,63 +302,54 @@ async def test_bad_requests_get_a_clear_status(kind):
             ChatApp(print, **{"protocol": kind.protocol, **options})
 
 
-def test_only_a_question_creates_a_chat(kind):
-    async def scenario():
-        async with served(kind) as (cluster, _, browser):
-            page, agents = browser("a", "new"), cluster.hosts["a"].agents
-            assert await page.history() == [] and await page.resume() is None
-            assert (await page.http.delete("/new/stream")).status_code == 204
-            for body in (
-                page.body(page.message("hi"), decide=[("1:a:b", YES)]),
-                page.body(page.message("hi", "pending:b")),
-            ):
-                assert (await page.http.post("/", json=body)).status_code == 404
-            assert agents.look("new") is None and not agents.dead_letters()
-            await page.post(page.body(page.message("hi")))
-            assert len(await browser("c", "new").history()) == 2
-
-    run_scenario(scenario())
+async def test_only_a_question_creates_a_chat(kind):
+    async with served(kind) as (cluster, _, browser):
+        page, agents = browser("a", "new"), cluster.hosts["a"].agents
+        assert await page.history() == [] and await page.resume() is None
+        assert (await page.http.delete("/new/stream")).status_code == 204
+        for body in (
+            page.body(page.message("hi"), decide=[("1:a:b", YES)]),
+            page.body(page.message("hi", "pending:b")),
+        ):
+            assert (await page.http.post("/", json=body)).status_code == 404
+        assert agents.look("new") is None and not agents.dead_letters()
+        await page.post(page.body(page.message("hi")))
+        assert len(await browser("c", "new").history()) == 2
 
 
-def test_an_id_cannot_extend_the_users_name(kind):
-    async def scenario():
-        async with served(kind) as (cluster, _, browser):
+async def test_an_id_cannot_extend_the_users_name(kind):
+    async with served(kind) as (cluster, _, browser):
 
-            def chat_of(request, id_):
-                return cluster.hosts["a"].agents.get(Parrot, f"chat:acme:{id_}")
+        def chat_of(request, id_):
+            return cluster.hosts["a"].agents.get(Parrot, f"chat:acme:{id_}")
 
-            page = kind(ChatApp(chat_of, protocol=kind.protocol))
-            assert (await page.http.get("/ann:7/messages")).status_code == 400
-            assert await browser("a", "whole:name").history() == []
-
-    run_scenario(scenario())
+        page = kind(ChatApp(chat_of, protocol=kind.protocol))
+        assert (await page.http.get("/ann:7/messages")).status_code == 400
+        assert await browser("a", "whole:name").history() == []
 
 
 @pytest.mark.filterwarnings("ignore:AG-UI content")
-def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind):
-    async def scenario():
-        async with served(kind) as (_, _, browser):
-            escapes = "data:a/b;base64," + "%41" * 200_000
-            for status, chat_id, parts in [
-                (403, "secret", [{"type": 0}] * 20_000),
-                (413, "secret", [{}] * 300_000),
-                (413, "one", [0] * 60_000),
-                (400, "one", [{"type": "file", "mediaType": "a/b", "url": escapes}]),
-                (400, "one", [{"type": "text"}] * 4000),
-                (400, "one", [{"type": "text", "x" * 500_000: "x" * 500_000}]),
-            ]:
-                page = browser("a", chat_id)
-                field = "parts" if kind is Vercel else "content"
-                body = page.body(page.message("") | {field: parts})
-                request = page.http.build_request("POST", "/", json=body)
-                tracemalloc.start()
-                try:
-                    assert (await page.http.send(request)).status_code == status
-                    assert tracemalloc.get_traced_memory()[1] < 20 << 20
-                finally:
-                    tracemalloc.stop()
-
-    run_scenario(scenario())
+async def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind):
+    async with served(kind) as (_, _, browser):
+        escapes = "data:a/b;base64," + "%41" * 200_000
+        for status, chat_id, parts in [
+            (403, "secret", [{"type": 0}] * 20_000),
+            (413, "secret", [{}] * 300_000),
+            (413, "one", [0] * 60_000),
+            (400, "one", [{"type": "file", "mediaType": "a/b", "url": escapes}]),
+            (400, "one", [{"type": "text"}] * 4000),
+            (400, "one", [{"type": "text", "x" * 500_000: "x" * 500_000}]),
+        ]:
+            page = browser("a", chat_id)
+            field = "parts" if kind is Vercel else "content"
+            body = page.body(page.message("") | {field: parts})
+            request = page.http.build_request("POST", "/", json=body)
+            tracemalloc.start()
+            try:
+                assert (await page.http.send(request)).status_code == status
+                assert tracemalloc.get_traced_memory()[1] < 20 << 20
+            finally:
+                tracemalloc.stop()
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
@@ -385,23 +377,27 @@ def test_validation_before_authentication_is_caught(kind, monkeypatch):
 
     monkeypatch.setattr(ChatApp, "_read", read_and_parse)
     with pytest.raises(AssertionError, match="== 403"):
-        test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind)
+        run_test(
+            test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded, kind=kind
+        )
 
 
 def test_a_read_that_creates_a_chat_is_caught(kind, monkeypatch):
     monkeypatch.setattr(app, "_pending", lambda chat: chat.pending())
     with pytest.raises(AssertionError, match=r"look\('new'\)"):
-        test_only_a_question_creates_a_chat(kind)
+        run_test(test_only_a_question_creates_a_chat, kind=kind)
 
 
 def test_an_unchecked_colon_is_caught(kind, monkeypatch):
     monkeypatch.setattr(ChatApp, "_chat", lambda self, *args: app._called(self._chat_of, *args))
     with pytest.raises(AssertionError, match="200 == 400"):
-        test_an_id_cannot_extend_the_users_name(kind)
+        run_test(test_an_id_cannot_extend_the_users_name, kind=kind)
 
 
 @pytest.mark.filterwarnings("ignore:AG-UI content")
 def test_decoding_any_number_of_values_is_caught(kind, monkeypatch):
     monkeypatch.setattr(app, "_has_too_many_values", lambda text: False)
     with pytest.raises(AssertionError, match="403 == 413"):
-        test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded(kind)
+        run_test(
+            test_a_request_is_admitted_before_it_is_validated_and_its_work_is_bounded, kind=kind
+        )

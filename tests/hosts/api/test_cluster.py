@@ -38,33 +38,31 @@ async def test_a_client_inspects_the_cluster_and_its_stores() -> None:
             await client.request("stores.keys", store="other")
 
 
-def test_a_learner_is_promoted(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: quorate.Host) -> None:
-        async with added(host, "b"):
-            for _ in range(2):
-                assert await shell.run("member", "promote", "b", "--request-id", "once") == 0
-                assert shell.out == "b is a voter\n"
-            assert host.members.get("b").role == "voter"
-            assert await shell.run("member", "promote", "nobody") == 1
-
-    in_shell(capsys, steps)
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_a_learner_is_promoted(shell: Shell, host: quorate.Host, /, capsys: Capture) -> None:
+    async with added(host, "b"):
+        for _ in range(2):
+            assert await shell.run("member", "promote", "b", "--request-id", "once") == 0
+            assert shell.out == "b is a voter\n"
+        assert host.members.get("b").role == "voter"
+        assert await shell.run("member", "promote", "nobody") == 1
 
 
-def test_a_promoted_key_continues_a_session(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: quorate.Host) -> None:
-        await host.store("s").put("first", 1)
-        assert await shell.run("store", "put", "s", "k", "1", "--json") == 0
-        options = (f"--session={json.loads(shell.out)['session']}", "--request-id=once", "--json")
-        assert await shell.run("store", "promote", "s", "k", *options) == 0
-        assert json.loads(shell.out)["achieved"] == "strong"
-        assert await shell.run("store", "promote", "s", "k", "--session=Zm9yZ2Vk") != 0
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_a_promoted_key_continues_a_session(
+    shell: Shell, host: quorate.Host, /, capsys: Capture
+) -> None:
+    await host.store("s").put("first", 1)
+    assert await shell.run("store", "put", "s", "k", "1", "--json") == 0
+    options = (f"--session={json.loads(shell.out)['session']}", "--request-id=once", "--json")
+    assert await shell.run("store", "promote", "s", "k", *options) == 0
+    assert json.loads(shell.out)["achieved"] == "strong"
+    assert await shell.run("store", "promote", "s", "k", "--session=Zm9yZ2Vk") != 0
 
-    in_shell(capsys, steps)
 
-
-def test_the_counters_are_printed(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: quorate.Host) -> None:
-        assert await shell.run("statistics") == 0
-        assert {"agents", "admin"} <= json.loads(shell.out).keys()
-
-    in_shell(capsys, steps)
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_the_counters_are_printed(
+    shell: Shell, host: quorate.Host, /, capsys: Capture
+) -> None:
+    assert await shell.run("statistics") == 0
+    assert {"agents", "admin"} <= json.loads(shell.out).keys()

@@ -27,25 +27,23 @@ async def test_a_client_uses_the_group_by_name() -> None:
             assert (lock["name"], lock["token"]) == ("door", held.token)
 
 
-def test_the_command_grants_renews_and_revokes_a_lease(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: Host) -> None:
-        assert await shell.run("lease", "grant", "600", "--request-id", "r") == 0
-        lease = shell.out.strip()
-        assert await shell.run("lease", "grant", "600", "--request-id", "r") == 0
-        assert shell.out.strip() == lease
-        assert await shell.run("lease", "keep", lease) == 0
-        assert await shell.run("lease", "revoke", lease) == 0
-        assert await shell.run("lease", "keep", lease) == 1
-        assert "is gone" in shell.err
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_the_command_grants_renews_and_revokes_a_lease(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    assert await shell.run("lease", "grant", "600", "--request-id", "r") == 0
+    lease = shell.out.strip()
+    assert await shell.run("lease", "grant", "600", "--request-id", "r") == 0
+    assert shell.out.strip() == lease
+    assert await shell.run("lease", "keep", lease) == 0
+    assert await shell.run("lease", "revoke", lease) == 0
+    assert await shell.run("lease", "keep", lease) == 1
+    assert "is gone" in shell.err
 
-    in_shell(capsys, steps)
 
-
-def test_the_command_looks_up_a_name(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: Host) -> None:
-        assert await shell.run("whereis", "db/main") == 1
-        await host.registry.register("db/main", "port 5432")
-        assert await shell.run("whereis", "db/main") == 0
-        assert "port 5432" in shell.out
-
-    in_shell(capsys, steps)
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_the_command_looks_up_a_name(shell: Shell, host: Host, /, capsys: Capture) -> None:
+    assert await shell.run("whereis", "db/main") == 1
+    await host.registry.register("db/main", "port 5432")
+    assert await shell.run("whereis", "db/main") == 0
+    assert "port 5432" in shell.out

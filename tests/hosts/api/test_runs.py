@@ -12,6 +12,8 @@ from tests.hosts.agents.runs.orders import Orders
 from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.cluster_support import PATIENT
 
+pytestmark = pytest.mark.runner(run=in_shell, forward=["capsys"])
+
 
 class Gate(quorate.Agent):
     @quorate.durable(key_limit=1)
@@ -19,79 +21,75 @@ class Gate(quorate.Agent):
         await quorate.receive("go")
 
 
-def test_the_command_starts_runs_with_a_key(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: Host) -> None:
-        await host.agents.start(Gate, "gate")
-        start = ("run", "start", "gate", "wait", "--key", "tenant-7", "--request-id")
-        assert await shell.run(*start, "first") == 0
-        assert await shell.run(*start, "second", "--key-limit", "1") == 0
-        assert await shell.run(*start, "third", "--key-limit", "0") != 0
-        assert "key_limit" in shell.err
-        assert await shell.run("run", "get", "second", "--json") == 0
-        shown = json.loads(shell.out)
-        assert (shown["status"], shown["key"], shown["queued"]) == ("waiting", "tenant-7", True)
-        for id_ in ("second", "first"):
-            assert await shell.run("run", "send", id_, "go") == 0
-        await host.runs.get("second")
-
-    in_shell(capsys, steps)
-
-
-def test_the_commands_pause_and_resume_a_schedule(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: Host) -> None:
-        gate = await host.agents.start(Gate, "gate")
-        await host.runs.schedule("daily", gate.wait(), every=86_400)
-        for command, is_paused in (("pause-schedule", True), ("resume-schedule", False)):
-            assert await shell.run("run", command, "daily") == 0
-            assert await shell.run("run", "schedules", "--json") == 0
-            (shown,) = json.loads(shell.out)["schedules"]
-            assert (shown["paused"], shown["last_skipped"]) == (is_paused, None)
-        assert await shell.run("run", "schedules") == 0
-        assert "skipped" in shell.out.lower()
-        assert await shell.run("run", "pause-schedule", "weekly") != 0
-
-    in_shell(capsys, steps)
+async def test_the_command_starts_runs_with_a_key(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    await host.agents.start(Gate, "gate")
+    start = ("run", "start", "gate", "wait", "--key", "tenant-7", "--request-id")
+    assert await shell.run(*start, "first") == 0
+    assert await shell.run(*start, "second", "--key-limit", "1") == 0
+    assert await shell.run(*start, "third", "--key-limit", "0") != 0
+    assert "key_limit" in shell.err
+    assert await shell.run("run", "get", "second", "--json") == 0
+    shown = json.loads(shell.out)
+    assert (shown["status"], shown["key"], shown["queued"]) == ("waiting", "tenant-7", True)
+    for id_ in ("second", "first"):
+        assert await shell.run("run", "send", id_, "go") == 0
+    await host.runs.get("second")
 
 
-def test_the_timeline_from_the_command_and_a_client(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: Host) -> None:
-        agent = await host.agents.start(Orders, "orders")
-        run = await host.runs.start(agent.place(b"tea", failures=1, delay=0.01, mode="fail"))
-        with pytest.raises(KeyError):
-            await run
-        assert await shell.run("run", "timeline", run.id) == 0
-        for text in ("failures=1", "step charge", "attempt 1", "undo reserve", "in ship"):
-            assert text in shell.out
-        assert await shell.run("run", "timeline", run.id, "--offset", "0", "--limit", "1") == 0
-        assert "1 of 5 entries" in shell.out and "step reserve" in shell.out
-        assert await shell.run("run", "timeline", "unknown") == 1
-        async with quorate.connect(host.admin_address, **PATIENT) as client:
-            found = await client.runs.get(run.id).timeline(offset=1, limit=1)
-            assert found["args"] == [b"tea"] and found["entries"][0]["name"] == "charge"
-
-    in_shell(capsys, steps)
+async def test_the_commands_pause_and_resume_a_schedule(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    gate = await host.agents.start(Gate, "gate")
+    await host.runs.schedule("daily", gate.wait(), every=86_400)
+    for command, is_paused in (("pause-schedule", True), ("resume-schedule", False)):
+        assert await shell.run("run", command, "daily") == 0
+        assert await shell.run("run", "schedules", "--json") == 0
+        (shown,) = json.loads(shell.out)["schedules"]
+        assert (shown["paused"], shown["last_skipped"]) == (is_paused, None)
+    assert await shell.run("run", "schedules") == 0
+    assert "skipped" in shell.out.lower()
+    assert await shell.run("run", "pause-schedule", "weekly") != 0
 
 
-def test_parents_and_children_are_linked(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: Host) -> None:
-        agent = await host.agents.start(Orders, "orders")
-        await (await host.runs.start(agent.bundle(1), request_id="bundle"))
-        assert await shell.run("run", "get", "bundle", "--json") == 0
-        (child,) = json.loads(shell.out)["children"]
-        assert await shell.run("run", "get", child, "--json") == 0
-        assert json.loads(shell.out)["parent"] == "bundle"
-        assert await shell.run("run", "get", "bundle") == 0
-        assert child in shell.out
-        assert await shell.run("run", "list") == 0
-        assert child in shell.out
-        assert await shell.run("run", "timeline", "bundle") == 0
-        assert "child run" in shell.out and child in shell.out and "parent" not in shell.out
-        assert await shell.run("run", "timeline", child) == 0
-        assert "parent: bundle" in shell.out
-        async with quorate.connect(host.admin_address, **PATIENT) as client:
-            found = await client.runs.get("bundle").timeline()
-            assert found["children"] == found["entries"][0]["children"] == [child]
-            (listed,) = await client.runs.list(child)
-            assert listed.describe()["parent"] == "bundle"
+async def test_the_timeline_from_the_command_and_a_client(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    agent = await host.agents.start(Orders, "orders")
+    run = await host.runs.start(agent.place(b"tea", failures=1, delay=0.01, mode="fail"))
+    with pytest.raises(KeyError):
+        await run
+    assert await shell.run("run", "timeline", run.id) == 0
+    for text in ("failures=1", "step charge", "attempt 1", "undo reserve", "in ship"):
+        assert text in shell.out
+    assert await shell.run("run", "timeline", run.id, "--offset", "0", "--limit", "1") == 0
+    assert "1 of 5 entries" in shell.out and "step reserve" in shell.out
+    assert await shell.run("run", "timeline", "unknown") == 1
+    async with quorate.connect(host.admin_address, **PATIENT) as client:
+        found = await client.runs.get(run.id).timeline(offset=1, limit=1)
+        assert found["args"] == [b"tea"] and found["entries"][0]["name"] == "charge"
 
-    in_shell(capsys, steps)
+
+async def test_parents_and_children_are_linked(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    agent = await host.agents.start(Orders, "orders")
+    await (await host.runs.start(agent.bundle(1), request_id="bundle"))
+    assert await shell.run("run", "get", "bundle", "--json") == 0
+    (child,) = json.loads(shell.out)["children"]
+    assert await shell.run("run", "get", child, "--json") == 0
+    assert json.loads(shell.out)["parent"] == "bundle"
+    assert await shell.run("run", "get", "bundle") == 0
+    assert child in shell.out
+    assert await shell.run("run", "list") == 0
+    assert child in shell.out
+    assert await shell.run("run", "timeline", "bundle") == 0
+    assert "child run" in shell.out and child in shell.out and "parent" not in shell.out
+    assert await shell.run("run", "timeline", child) == 0
+    assert "parent: bundle" in shell.out
+    async with quorate.connect(host.admin_address, **PATIENT) as client:
+        found = await client.runs.get("bundle").timeline()
+        assert found["children"] == found["entries"][0]["children"] == [child]
+        (listed,) = await client.runs.list(child)
+        assert listed.describe()["parent"] == "bundle"

@@ -32,7 +32,7 @@ class Shell:
 
 
 def in_shell(
-    capture: Capture, scenario: Callable[[Shell, Host], Awaitable[None]], **settings: Any
+    scenario: Callable[[Shell, Host], Awaitable[None]], capture: Capture, **settings: Any
 ) -> None:
     """Run `scenario(shell, host)` against a new cluster of one."""
 

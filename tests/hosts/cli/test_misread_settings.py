@@ -234,15 +234,15 @@ def test_every_path_flag_refuses_a_bad_path(
     assert "the path" in capsys.readouterr().err
 
 
-def test_an_empty_variable_counts_as_unset(monkeypatch: Any, capsys: Any) -> None:
-    async def scenario(shell: Shell, host: quorate.Host) -> None:
-        monkeypatch.setattr("quorate.hosts.cli.dispatch.ADMIN_DEFAULT", host.admin_address)
-        monkeypatch.setenv("QUORATE_ADMIN", "")
-        monkeypatch.setenv("QUORATE_CA", "")
-        assert await asyncio.to_thread(main, ["kv", "put", "k", "1", "--token", TOKEN]) == 0
-        assert "QUORATE_CA is empty" in capsys.readouterr().err
-
-    in_shell(capsys, scenario)
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_an_empty_variable_counts_as_unset(
+    shell: Shell, host: quorate.Host, /, monkeypatch: Any, capsys: Any
+) -> None:
+    monkeypatch.setattr("quorate.hosts.cli.dispatch.ADMIN_DEFAULT", host.admin_address)
+    monkeypatch.setenv("QUORATE_ADMIN", "")
+    monkeypatch.setenv("QUORATE_CA", "")
+    assert await asyncio.to_thread(main, ["kv", "put", "k", "1", "--token", TOKEN]) == 0
+    assert "QUORATE_CA is empty" in capsys.readouterr().err
 
 
 def test_a_tilde_is_the_home_folder(home: Path) -> None:
@@ -258,18 +258,15 @@ def test_a_folder_that_an_earlier_release_named_literally_stays_in_use(path: str
         assert quorate.Host("a", data=path).data == Path(path).absolute()
 
 
-def test_a_label_cannot_publish_a_token_of_the_host() -> None:
+@pytest.mark.runner(run=run_real)
+async def test_a_label_cannot_publish_a_token_of_the_host() -> None:
     with pytest.raises(ConfigError, match="labels are public") as refused:
         host_from(f'admin = "127.0.0.1:0"\nadmin_token = "{TOKEN}"', "--label", f"note={TOKEN}")
     assert TOKEN not in str(refused.value)
-
-    async def scenario() -> None:
-        async with quorate.Host("a", data="a", admin="127.0.0.1:0", admin_token=TOKEN) as host:
-            await host.ready(30)
-            with pytest.raises(quorate.UsageError, match="labels are public"):
-                await host.request("hosts.set_labels", id="a", labels={"note": TOKEN})
-
-    run_real(scenario())
+    async with quorate.Host("a", data="a", admin="127.0.0.1:0", admin_token=TOKEN) as host:
+        await host.ready(30)
+        with pytest.raises(quorate.UsageError, match="labels are public"):
+            await host.request("hosts.set_labels", id="a", labels={"note": TOKEN})
 
 
 def test_an_empty_table_of_tokens_does_not_open_the_admin_api() -> None:

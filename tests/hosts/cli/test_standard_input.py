@@ -13,7 +13,7 @@ import pytest
 from quorate import Host
 from tests.hosts.cli.support import Capture, Shell, in_shell
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=in_shell, forward=["capsys"])]
 
 Pipe = Callable[[bytes], None]
 
@@ -33,64 +33,56 @@ def pipe(monkeypatch: pytest.MonkeyPatch) -> Iterator[Pipe]:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
-def test_values_are_read_in_any_unicode_encoding(
-    capsys: Capture, pipe: Pipe, encoding: str
+async def test_values_are_read_in_any_unicode_encoding(
+    shell: Shell, host: Host, /, capsys: Capture, pipe: Pipe, encoding: str
 ) -> None:
-    async def scenario(shell: Shell, host: Host) -> None:
-        pipe("Köln\r\n".encode(encoding))
-        assert await shell.run("kv", "put", "k", "-", "--text") == 0
-        assert await host.kv.get("k") == "Köln\r\n"
-        for words, text, values in (
-            (["put", "q", "-"], '[\r\n"ö"]\r\n', [["ö"]]),
-            (["put-many", "q"], '1\r\n\r\n"ö"\r\n', [1, "ö"]),
-            (["put-many", "q", "0", "-"], "10\n20", [0, 10, 20]),
-        ):
-            pipe(text.encode(encoding))
-            assert await shell.run("queue", *words) == 0, shell.err
-            for id_, value in zip(shell.out.split(), values, strict=True):
-                assert await shell.run("queue", "get", "q", id_, "--json") == 0
-                assert json.loads(shell.out)["value"] == value
-
-    in_shell(capsys, scenario)
+    pipe("Köln\r\n".encode(encoding))
+    assert await shell.run("kv", "put", "k", "-", "--text") == 0
+    assert await host.kv.get("k") == "Köln\r\n"
+    for words, text, values in (
+        (["put", "q", "-"], '[\r\n"ö"]\r\n', [["ö"]]),
+        (["put-many", "q"], '1\r\n\r\n"ö"\r\n', [1, "ö"]),
+        (["put-many", "q", "0", "-"], "10\n20", [0, 10, 20]),
+    ):
+        pipe(text.encode(encoding))
+        assert await shell.run("queue", *words) == 0, shell.err
+        for id_, value in zip(shell.out.split(), values, strict=True):
+            assert await shell.run("queue", "get", "q", id_, "--json") == 0
+            assert json.loads(shell.out)["value"] == value
 
 
-def test_input_that_cannot_be_used_is_refused(capsys: Capture, pipe: Pipe) -> None:
-    async def scenario(shell: Shell, host: Host) -> None:
-        for words, data, why in (
-            ("kv put k - --text", "Köln".encode("cp1252"), "not valid UTF-8"),
-            ("kv put k -", "12".encode("utf-16")[:-1], "not valid UTF-16"),
-            ("kv put k - --text", "Łukasz".encode("utf-16-le"), "NUL character"),
-            ("agent call a add - -", b"1", "only one value"),
-        ):
-            pipe(data)
-            assert await shell.run(*words.split()) == 2
-            assert why in shell.err
+async def test_input_that_cannot_be_used_is_refused(
+    shell: Shell, host: Host, /, capsys: Capture, pipe: Pipe
+) -> None:
+    for words, data, why in (
+        ("kv put k - --text", "Köln".encode("cp1252"), "not valid UTF-8"),
+        ("kv put k -", "12".encode("utf-16")[:-1], "not valid UTF-16"),
+        ("kv put k - --text", "Łukasz".encode("utf-16-le"), "NUL character"),
+        ("agent call a add - -", b"1", "only one value"),
+    ):
+        pipe(data)
+        assert await shell.run(*words.split()) == 2
+        assert why in shell.err
 
-    in_shell(capsys, scenario)
 
-
-def test_no_values_are_no_jobs_without_a_pipe(capsys: Capture, monkeypatch: Any) -> None:
-    async def scenario(shell: Shell, host: Host) -> None:
-        monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-        assert await shell.run("queue", "put-many", "q") == 0, shell.err
-
-    in_shell(capsys, scenario)
+async def test_no_values_are_no_jobs_without_a_pipe(
+    shell: Shell, host: Host, /, capsys: Capture, monkeypatch: Any
+) -> None:
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    assert await shell.run("queue", "put-many", "q") == 0, shell.err
 
 
 @pytest.mark.parametrize(
     ("words", "code"), [("agent call a ping", 1), ("topic publish t s", 0), ("run send r name", 1)]
 )
-def test_a_command_without_a_value_leaves_the_input_of_a_script(
-    capsys: Capture, pipe: Pipe, words: str, code: int
+async def test_a_command_without_a_value_leaves_the_input_of_a_script(
+    shell: Shell, host: Host, /, capsys: Capture, pipe: Pipe, words: str, code: int
 ) -> None:
-    async def scenario(shell: Shell, host: Host) -> None:
-        pipe(b"")
-        assert await shell.run(*words.split()) == code
-        assert "piped input" not in shell.err
-        pipe(b"next\n")
-        assert await shell.run(*words.split()) == code
-        assert "piped input is not read: pass -" in shell.err
-        assert await shell.run("kv", "put", "k", "-", "--text") == 0
-        assert await host.kv.get("k") == "next\n"
-
-    in_shell(capsys, scenario)
+    pipe(b"")
+    assert await shell.run(*words.split()) == code
+    assert "piped input" not in shell.err
+    pipe(b"next\n")
+    assert await shell.run(*words.split()) == code
+    assert "piped input is not read: pass -" in shell.err
+    assert await shell.run("kv", "put", "k", "-", "--text") == 0
+    assert await host.kv.get("k") == "next\n"

@@ -44,25 +44,25 @@ def harmless(text: str) -> bool:
     return "\nforged" not in text and all(one == "\n" or one.isprintable() for one in text)
 
 
-def test_no_command_writes_control_characters(capsys: Capture) -> None:
-    async def scenario(shell: Shell, host: Host) -> None:
-        override_status(host, certificates={"problem": EVIL})
-        await open_carts(host)
-        assert await shell.run("kv", "put", EVIL, EVIL, "--text") == 0
-        assert await shell.run("store", "put", "carts", EVIL, EVIL, "--text") == 0
-        for words in (
-            *(("kv", "list"), ("kv", "get", EVIL), ("store", "keys", "carts"), ("status",)),
-            *(("store", "get", "carts", EVIL), ("kv", "list", "--json"), ("kv", "get", EVIL)),
-        ):
-            assert await shell.run(*words) == 0, words
-            assert harmless(shell.out), words
-        assert json.loads(shell.out) == EVIL
-        assert await shell.run("kv", "watch", "--from-revision", "1", "--count", "1") == 0
-        assert harmless(shell.out)
-        assert await shell.run("kv", "get", f"no{EVIL}") == 1
-        assert harmless(shell.err)
-
-    in_shell(capsys, scenario)
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_no_command_writes_control_characters(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    override_status(host, certificates={"problem": EVIL})
+    await open_carts(host)
+    assert await shell.run("kv", "put", EVIL, EVIL, "--text") == 0
+    assert await shell.run("store", "put", "carts", EVIL, EVIL, "--text") == 0
+    for words in (
+        *(("kv", "list"), ("kv", "get", EVIL), ("store", "keys", "carts"), ("status",)),
+        *(("store", "get", "carts", EVIL), ("kv", "list", "--json"), ("kv", "get", EVIL)),
+    ):
+        assert await shell.run(*words) == 0, words
+        assert harmless(shell.out), words
+    assert json.loads(shell.out) == EVIL
+    assert await shell.run("kv", "watch", "--from-revision", "1", "--count", "1") == 0
+    assert harmless(shell.out)
+    assert await shell.run("kv", "get", f"no{EVIL}") == 1
+    assert harmless(shell.err)
 
 
 def test_no_table_takes_a_line_end_of_others_for_its_own() -> None:

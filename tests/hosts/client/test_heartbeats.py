@@ -77,19 +77,17 @@ async def linked(silence_s: float = 3.0) -> AsyncIterator[tuple[Any, Link, async
 
 
 @pytest.mark.parametrize("beats", [True, False], ids=["new host", "released host"])
-def test_an_idle_client_sends_few_pulses(beats: bool) -> None:
-    async def story() -> None:
-        async with linked(PULSE_S) as (host, link, used):
-            host.beats = beats
-            await pass_time(4 * IDLE_PULSE_S + 1)
-            assert host.pulses == 4 if beats else host.pulses > 100
-            host.revision = 7
-            await pass_time(PULSE_S + 0.01)
-            assert link.revision == 7
-            assert not used.done()
-
+@pytest.mark.runner(run=run_virtual)
+async def test_an_idle_client_sends_few_pulses(beats: bool) -> None:
     assert endpoint.SILENT_S > 3 * IDLE_PULSE_S
-    run_virtual(story())
+    async with linked(PULSE_S) as (host, link, used):
+        host.beats = beats
+        await pass_time(4 * IDLE_PULSE_S + 1)
+        assert host.pulses == 4 if beats else host.pulses > 100
+        host.revision = 7
+        await pass_time(PULSE_S + 0.01)
+        assert link.revision == 7
+        assert not used.done()
 
 
 @pytest.mark.parametrize("silence_s", [0.5, 3.0])

@@ -33,7 +33,7 @@ class Holder(Agent):
         raise ValueError(TEXT)
 
 
-def with_client(count, scenario):
+def with_client(scenario, count):
     async def whole():
         async with Cluster.local(count, admin="127.0.0.1:0", timeout_s=60) as cluster:
             address = cluster.hosts["a"].admin_address
@@ -82,7 +82,7 @@ def test_a_client_lists_more_than_one_message_holds(bug, monkeypatch):
 
         assert await asyncio.to_thread(without_a_loop) == 20
 
-    with_client(1, scenario)
+    with_client(scenario, 1)
 
 
 async def fill(host):
@@ -136,7 +136,7 @@ def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
         assert await asyncio.to_thread(main, words) == 0
         assert json.loads(capsys.readouterr().out)["more"]
 
-    with_client(1, scenario)
+    with_client(scenario, 1)
 
 
 def test_state_conflicts_and_dead_letters_say_that_more_exist(monkeypatch):
@@ -174,17 +174,17 @@ def test_state_conflicts_and_dead_letters_say_that_more_exist(monkeypatch):
                 body = await answer.json()
             assert body["more"] and 0 < len(body["dead_letters"]) < 200
 
-    with_client(2, scenario)
+    with_client(scenario, 2)
 
 
-def test_a_client_lists_schedules_that_do_not_fit_one_message(monkeypatch):
-    async def scenario(cluster, client):
-        host = cluster.hosts["a"]
-        agent = await host.agents.start(Holder, "h" * 200)
-        for name in NAMES:
-            await host.runs.schedule(name, agent.fail(), every=86_400)
-        monkeypatch.setattr(values, "BODY_BYTES_MAX", 1500)
-        found = await pages_of(client.runs.schedules)
-        assert [one.name for page in found for one in page] == NAMES and len(found) > 1
-
-    with_client(1, scenario)
+@pytest.mark.runner(1, run=with_client)
+async def test_a_client_lists_schedules_that_do_not_fit_one_message(
+    cluster, client, /, monkeypatch
+):
+    host = cluster.hosts["a"]
+    agent = await host.agents.start(Holder, "h" * 200)
+    for name in NAMES:
+        await host.runs.schedule(name, agent.fail(), every=86_400)
+    monkeypatch.setattr(values, "BODY_BYTES_MAX", 1500)
+    found = await pages_of(client.runs.schedules)
+    assert [one.name for page in found for one in page] == NAMES and len(found) > 1

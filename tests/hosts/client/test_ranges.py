@@ -107,16 +107,14 @@ async def test_types_and_limits() -> None:
             await client.kv.namespace("quorate", reserved=True).get_many(["a"])
 
 
-def test_the_commands(capsys: Capture) -> None:
-    async def steps(shell: Shell, host: quorate.Host) -> None:
-        async def keys(*words: str) -> list[str]:
-            assert await shell.run("kv", *words, "--json") == 0, shell.err
-            return [record["key"] for record in json.loads(shell.out)["records"]]
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_the_commands(shell: Shell, host: quorate.Host, /, capsys: Capture) -> None:
+    async def keys(*words: str) -> list[str]:
+        assert await shell.run("kv", *words, "--json") == 0, shell.err
+        return [record["key"] for record in json.loads(shell.out)["records"]]
 
-        for key in ("a/1", "a/2", "a/3", "b"):
-            await host.kv.put(key, key)
-        assert await keys("list", "a/", "--reverse", "--limit", "2") == ["a/3", "a/2"]
-        assert await keys("list", "a/", "--reverse", "--after", "a/2") == ["a/1"]
-        assert await keys("get-many", "b", "none", "a/1") == ["b", "a/1"]
-
-    in_shell(capsys, steps)
+    for key in ("a/1", "a/2", "a/3", "b"):
+        await host.kv.put(key, key)
+    assert await keys("list", "a/", "--reverse", "--limit", "2") == ["a/3", "a/2"]
+    assert await keys("list", "a/", "--reverse", "--after", "a/2") == ["a/1"]
+    assert await keys("get-many", "b", "none", "a/1") == ["b", "a/1"]

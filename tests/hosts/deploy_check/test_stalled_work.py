@@ -4,7 +4,6 @@ from quorate.core.machine import commands
 from quorate.hosts.agents.runs import index, rows
 from quorate.hosts.health import blocked_work
 from tests.hosts.deploy_check.clusters import running
-from tests.scenarios import run_scenario
 
 
 async def store(host, id_, **fields):
@@ -14,27 +13,23 @@ async def store(host, id_, **fields):
     await host.group.propose(commands.txn([], writes), 1000, 5)
 
 
-def test_health_names_suspended_runs_and_reads_no_ended_run(monkeypatch):
+async def test_health_names_suspended_runs_and_reads_no_ended_run(monkeypatch):
     read = []
     monkeypatch.setattr(index, "read_run", lambda data: read.append(data) or rows.read_run(data))
-
-    async def scenario():
-        async with running() as cluster:
-            host = cluster.hosts["b"]
-            for number in range(20):
-                await store(host, f"ended-{number}", status="done")
-            await store(host, "healthy")
-            assert await host.health()
-            assert len(read) == 1
-            for number in range(4):
-                await store(host, f"run-{number}", suspended=f"reason {number}")
-            health = await host.health()
-            assert health.text == "The cluster works, but 4 runs are suspended."
-            [problem] = health.problems
-            assert (problem.kind, problem.level) == ("runs_suspended", "warning")
-            assert "'run-2' (reason 2) and others" in problem.text
-
-    run_scenario(scenario())
+    async with running() as cluster:
+        host = cluster.hosts["b"]
+        for number in range(20):
+            await store(host, f"ended-{number}", status="done")
+        await store(host, "healthy")
+        assert await host.health()
+        assert len(read) == 1
+        for number in range(4):
+            await store(host, f"run-{number}", suspended=f"reason {number}")
+        health = await host.health()
+        assert health.text == "The cluster works, but 4 runs are suspended."
+        [problem] = health.problems
+        assert (problem.kind, problem.level) == ("runs_suspended", "warning")
+        assert "'run-2' (reason 2) and others" in problem.text
 
 
 async def test_requests_continue_where_the_last_one_stopped(monkeypatch):

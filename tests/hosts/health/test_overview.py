@@ -6,7 +6,6 @@ import quorate
 from quorate.hosts.health import collect
 from quorate.hosts.health.diagnosis import overview_of
 from tests.hosts.agents.runs.hosts import one_on_b, pause
-from tests.scenarios import run_scenario
 
 
 class Proud(quorate.Agent):
@@ -16,22 +15,19 @@ class Proud(quorate.Agent):
             await self.agents.get(other).greet()
 
 
-def test_deadlocks_and_restarts_are_named_beside_an_older_host():
-    async def scenario():
-        async with one_on_b(Proud) as (cluster, one):
-            a, b, c = cluster.hosts.values()
-            del c.group.requests._handlers[collect.REPORT]
-            two = await a.agents.start(Proud, "two", hints={"host": "b"})
-            await asyncio.gather(one.greet("two"), two.greet("one"), return_exceptions=True)
-            parts = b.runtime.agents.parts
-            parts.restarts.restart(parts.activations.here["one"], "no Unicode: \udc80")
-            await pause(2)
-            for _ in range(3):
-                two.tell.greet("one")
-            await pause(0.03)
-            return overview_of(await a.survey.find(5, details=True), a.agents.hosts())
-
-    found = run_scenario(scenario())
+async def test_deadlocks_and_restarts_are_named_beside_an_older_host():
+    async with one_on_b(Proud) as (cluster, one):
+        a, b, c = cluster.hosts.values()
+        del c.group.requests._handlers[collect.REPORT]
+        two = await a.agents.start(Proud, "two", hints={"host": "b"})
+        await asyncio.gather(one.greet("two"), two.greet("one"), return_exceptions=True)
+        parts = b.runtime.agents.parts
+        parts.restarts.restart(parts.activations.here["one"], "no Unicode: \udc80")
+        await pause(2)
+        for _ in range(3):
+            two.tell.greet("one")
+        await pause(0.03)
+        found = overview_of(await a.survey.find(5, details=True), a.agents.hosts())
     _, b, c = found["hosts"]
     restart, deadlock, *_ = b["report"]["agents"]["troubles"]
     assert (restart["name"], restart["why"]) == ("one", r"no Unicode: \udc80")

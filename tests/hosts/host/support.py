@@ -98,7 +98,7 @@ async def busy_cluster(size=3, **settings):
                 set_sync_time(cluster, host, 0.001)
 
 
-def on_cluster(count, test, **settings):
+def on_cluster(test, count, **settings):
     async def main():
         async with VirtualCluster.local(count, **FAST, **settings) as cluster:
             await test(cluster)

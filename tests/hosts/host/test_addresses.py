@@ -46,22 +46,18 @@ def deaf_to_addresses(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("others", ["of this release", "of the first release"])
-def test_a_host_that_moved_takes_part_again_by_itself(
+async def test_a_host_that_moved_takes_part_again_by_itself(
     others: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if others == "of the first release":
         deaf_to_addresses(monkeypatch)
-
-    async def scenario() -> None:
-        async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
-            mover = next(h for h in cluster.hosts.values() if not h.group.leads).id
-            await cluster.stop_host(mover)
-            new = only_own(cluster, mover, free_addresses(1)[0])
-            back = await cluster.restart(mover, peers=new)
-            await back.ready()
-            await agreed(cluster, new)
-
-    run_real(scenario())
+    async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
+        mover = next(h for h in cluster.hosts.values() if not h.group.leads).id
+        await cluster.stop_host(mover)
+        new = only_own(cluster, mover, free_addresses(1)[0])
+        back = await cluster.restart(mover, peers=new)
+        await back.ready()
+        await agreed(cluster, new)
 
 
 async def test_a_majority_that_moved_finds_together_though_each_knows_only_its_own_address() -> (
@@ -170,26 +166,22 @@ def tls_of(folder: Path, host_id: str) -> TlsFiles:
     return TlsFiles(str(files.cert), str(files.key), str(files.ca))
 
 
-def test_a_group_of_one_that_listens_everywhere_is_never_found_at_every_address(
+async def test_a_group_of_one_that_listens_everywhere_is_never_found_at_every_address(
     tmp_path: Path,
 ) -> None:
     tls = tls_of(tmp_path, "a")
-
-    async def scenario() -> None:
-        open_to_all: dict[str, Any] = {"listen": "0.0.0.0:0", "tls": tls, **FAST}
-        for told, host_name in (({}, "127.0.0.1"), ({"advertise": "a.example:0"}, "a.example")):
-            async with Host.open(tmp_path / "data", host_id="a", **open_to_all, **told) as host:
-                await host.ready()
-                port = host.address.rpartition(":")[2]
-                where = f"{host_name}:{port}"
-                assert host.address == (where if told else f"0.0.0.0:{port}")
-                while at(host) != {"a": where}:
-                    await host.runtime.changes.wait()
-
-    run_real(scenario())
+    open_to_all: dict[str, Any] = {"listen": "0.0.0.0:0", "tls": tls, **FAST}
+    for told, host_name in (({}, "127.0.0.1"), ({"advertise": "a.example:0"}, "a.example")):
+        async with Host.open(tmp_path / "data", host_id="a", **open_to_all, **told) as host:
+            await host.ready()
+            port = host.address.rpartition(":")[2]
+            where = f"{host_name}:{port}"
+            assert host.address == (where if told else f"0.0.0.0:{port}")
+            while at(host) != {"a": where}:
+                await host.runtime.changes.wait()
 
 
-def test_hosts_that_listen_everywhere_find_each_other_where_they_say(tmp_path: Path) -> None:
+async def test_hosts_that_listen_everywhere_find_each_other_where_they_say(tmp_path: Path) -> None:
     files = dev_certificates(tmp_path, ["a", "b"])
 
     def made(host_id: str, **more: Any) -> Host:
@@ -198,15 +190,12 @@ def test_hosts_that_listen_everywhere_find_each_other_where_they_say(tmp_path: P
         where = {"listen": "0.0.0.0:0", "advertise": "127.0.0.1:0"}
         return Host(host_id, data=tmp_path / "data" / host_id, tls=tls, **where, **FAST, **more)
 
-    async def scenario() -> None:
-        async with made("a") as a, made("b", join=True) as b:
-            await a.ready()
-            await a.members.add("b", b.address)
-            await b.ready()
-            assert at(b) == {"a": a.address, "b": b.address}
-            assert all(address.startswith("127.0.0.1:") for address in at(b).values())
-
-    run_real(scenario())
+    async with made("a") as a, made("b", join=True) as b:
+        await a.ready()
+        await a.members.add("b", b.address)
+        await b.ready()
+        assert at(b) == {"a": a.address, "b": b.address}
+        assert all(address.startswith("127.0.0.1:") for address in at(b).values())
 
 
 def test_where_others_dial_a_host(tmp_path: Path) -> None:

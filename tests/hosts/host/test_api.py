@@ -104,35 +104,32 @@ async def test_an_answer_that_does_not_fit_says_whether_the_transaction_was_done
     assert told.value.outcome == "not_applied"
 
 
-def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(
+async def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(
     harness: HostCluster,
 ) -> None:
-    async def scenario() -> None:
-        a, b, _ = hosts(harness)
-        watch = b.kv.watch("w/", from_revision=None)
-        first = await a.kv.put("w/0", 0)
-        for n in range(1, 30):
-            await a.kv.put(f"w/{n % 3}", n)
-            await a.kv.put("elsewhere", n)
-        await a.kv.delete("w/0")
-        seen: list[Event] = []
-        async for event in watch:
-            seen.append(event)
-            if event.kind == "delete":
-                break
-        assert [event.value for event in seen] == [*range(30), None]
-        assert [e.revision for e in seen] == sorted({e.revision for e in seen})
-        again = [e async for e in _until_delete(b.kv.watch("w/", from_revision=first.revision))]
-        assert again == seen
-        assert watch.cursor > seen[-1].revision
-
     async def _until_delete(watch: quorate.Watch):
         async for event in watch:
             yield event
             if event.kind == "delete":
                 return
 
-    harness.run(scenario())
+    a, b, _ = hosts(harness)
+    watch = b.kv.watch("w/", from_revision=None)
+    first = await a.kv.put("w/0", 0)
+    for n in range(1, 30):
+        await a.kv.put(f"w/{n % 3}", n)
+        await a.kv.put("elsewhere", n)
+    await a.kv.delete("w/0")
+    seen: list[Event] = []
+    async for event in watch:
+        seen.append(event)
+        if event.kind == "delete":
+            break
+    assert [event.value for event in seen] == [*range(30), None]
+    assert [e.revision for e in seen] == sorted({e.revision for e in seen})
+    again = [e async for e in _until_delete(b.kv.watch("w/", from_revision=first.revision))]
+    assert again == seen
+    assert watch.cursor > seen[-1].revision
 
 
 async def test_names_are_bound_once_and_found_everywhere(harness: HostCluster) -> None:

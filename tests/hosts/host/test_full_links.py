@@ -72,25 +72,25 @@ def test_renewals_do_not_overtake_on_the_way_to_an_earlier_release(
 
 
 @pytest.mark.parametrize("sees_backlog", [True, False], ids=["waits", "injected-resend"])
-def test_queued_commands_are_sent_once(sees_backlog: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.runner(run=run)
+async def test_queued_commands_are_sent_once(
+    sees_backlog: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if not sees_backlog:
         monkeypatch.setattr(proposer, "TRANSFER_MAX_S", 0)
-
-    async def copies_sent() -> float:
-        cluster = VirtualCluster.local(3)
-        network = cluster.world.network
-        network.weather.limits = WireLimits()
-        for link in network.links.values():
-            link.lanes = network.make_lanes(network.limits)
-        async with cluster:
-            leader = await cluster.leader()
-            follower = next(host for host in cluster.hosts.values() if host is not leader)
-            await follower.kv.put("session", True)
-            if not sees_backlog:
-                follower.group.submitter.proposer.has_backlog = lambda leader: False
-            link = network.links[follower.id, leader.id]
-            link.fault.bytes_per_s, before = BYTES_PER_S, link.bytes
-            await asyncio.gather(*(follower.kv.put(f"k{n}", bytes(900_000)) for n in range(3)))
-            return (link.bytes - before) / 2_700_000
-
-    assert (run(copies_sent()) < 1.1) is sees_backlog
+    cluster = VirtualCluster.local(3)
+    network = cluster.world.network
+    network.weather.limits = WireLimits()
+    for link in network.links.values():
+        link.lanes = network.make_lanes(network.limits)
+    async with cluster:
+        leader = await cluster.leader()
+        follower = next(host for host in cluster.hosts.values() if host is not leader)
+        await follower.kv.put("session", True)
+        if not sees_backlog:
+            follower.group.submitter.proposer.has_backlog = lambda leader: False
+        link = network.links[follower.id, leader.id]
+        link.fault.bytes_per_s, before = BYTES_PER_S, link.bytes
+        await asyncio.gather(*(follower.kv.put(f"k{n}", bytes(900_000)) for n in range(3)))
+        copies_sent = (link.bytes - before) / 2_700_000
+        assert (copies_sent < 1.1) is sees_backlog

@@ -86,25 +86,7 @@ async def test_a_cancelled_holder_releases_at_once(harness: HostCluster) -> None
         pass
 
 
-def test_elections_have_one_leader_with_a_growing_term(harness: HostCluster) -> None:
-    async def scenario() -> None:
-        a, b, c = hosts(harness)
-        watching = c.election("cron").observe()
-        assert (await anext(watching)).term == 0
-        async with a.election("cron").campaign("a") as leadership:
-            assert leadership.term > 0
-            assert (await b.election("cron").leader()).value == "a"
-            assert (await anext(watching)).value == "a"
-            await leadership.proclaim({"at": "a", "load": 1})
-            assert (await anext(watching)).value == {"at": "a", "load": 1}
-            standing = asyncio.ensure_future(campaign(b))
-            while not (a.machine.election("cron") or _none()).candidates:
-                await changed(a, "election")
-            await leadership.resign()
-            term = await standing
-            assert term > 0
-        await watching.aclose()
-
+async def test_elections_have_one_leader_with_a_growing_term(harness: HostCluster) -> None:
     async def campaign(host: Host) -> int:
         async with host.election("cron").campaign("b", ttl=5) as leadership:
             return leadership.term
@@ -112,7 +94,22 @@ def test_elections_have_one_leader_with_a_growing_term(harness: HostCluster) -> 
     def _none() -> quorate.core.machine.records.ElectionRecord:
         return quorate.core.machine.records.ElectionRecord("", 0, b"", 0, b"", ())
 
-    harness.run(scenario())
+    a, b, c = hosts(harness)
+    watching = c.election("cron").observe()
+    assert (await anext(watching)).term == 0
+    async with a.election("cron").campaign("a") as leadership:
+        assert leadership.term > 0
+        assert (await b.election("cron").leader()).value == "a"
+        assert (await anext(watching)).value == "a"
+        await leadership.proclaim({"at": "a", "load": 1})
+        assert (await anext(watching)).value == {"at": "a", "load": 1}
+        standing = asyncio.ensure_future(campaign(b))
+        while not (a.machine.election("cron") or _none()).candidates:
+            await changed(a, "election")
+        await leadership.resign()
+        term = await standing
+        assert term > 0
+    await watching.aclose()
 
 
 async def test_leases_take_with_them_what_hangs_on_them(harness: HostCluster) -> None:

@@ -11,7 +11,7 @@ from quorate.hosts.health import collect
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(5, run=on_cluster)]
 
 KEYS = [f"key:{number}" for number in range(40)]
 
@@ -41,82 +41,73 @@ async def grow(cluster):
 
 
 @pytest.mark.parametrize(("count", "spare"), [(1, 0), (3, 1), (5, 2)])
-def test_a_majority_must_remain(count, spare):
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        for other in list(cluster.hosts)[1 : spare + 1]:
-            assert await reasons(host, "a") == await reasons(host, other) == []
-            await cluster.kill(other)
-            await pause(3)
-        assert await reasons(host, "a") == ["no_quorum"]
-        with pytest.raises(quorate.NotFound):
-            await host.ok_to_stop("nobody")
-
-    on_cluster(count, test)
+@pytest.mark.runner(run=on_cluster, forward=["count"])
+async def test_a_majority_must_remain(cluster, /, count, spare):
+    host = cluster.hosts["a"]
+    for other in list(cluster.hosts)[1 : spare + 1]:
+        assert await reasons(host, "a") == await reasons(host, other) == []
+        await cluster.kill(other)
+        await pause(3)
+    assert await reasons(host, "a") == ["no_quorum"]
+    with pytest.raises(quorate.NotFound):
+        await host.ok_to_stop("nobody")
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_a_rolling_restart_under_load_ignores_other_warnings(count):
+@pytest.mark.runner(run=on_cluster, forward=["count"])
+async def test_a_rolling_restart_under_load_ignores_other_warnings(cluster, /, count):
     async def write(store):
         while True:
             await store.put("busy", 1)
             await pause(0.01)
 
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        await host.queue("unserved").put(1)
-        load = asyncio.create_task(write(await fill(host)))
-        for other in list(cluster.hosts)[1:]:
-            for _ in range(10):
-                if answer := await host.ok_to_stop(other):
-                    break
-                await pause(0.5)
-            assert answer, answer
-            assert await reasons(cluster.hosts[other], "a") == []
-            stopped = cluster.hosts[other]
-            await cluster.stop_host(other)
-            assert not warnings(stopped)
-            await cluster.restart(other)
-        load.cancel()
-        await asyncio.wait([load])
-        await pause(70)
-        assert not await host.health()
-        assert await reasons(host, "b") == []
-
-    on_cluster(count, test)
+    host = cluster.hosts["a"]
+    await host.queue("unserved").put(1)
+    load = asyncio.create_task(write(await fill(host)))
+    for other in list(cluster.hosts)[1:]:
+        for _ in range(10):
+            if answer := await host.ok_to_stop(other):
+                break
+            await pause(0.5)
+        assert answer, answer
+        assert await reasons(cluster.hosts[other], "a") == []
+        stopped = cluster.hosts[other]
+        await cluster.stop_host(other)
+        assert not warnings(stopped)
+        await cluster.restart(other)
+    load.cancel()
+    await asyncio.wait([load])
+    await pause(70)
+    assert not await host.health()
+    assert await reasons(host, "b") == []
 
 
 @pytest.mark.parametrize(("replicas", "expected"), [(2, ["only_copy"]), (3, [])])
-def test_the_copies_of_keys_count(replicas, expected):
-    async def test(cluster):
-        await fill(cluster.hosts["e"], replicas=replicas)
-        await cluster.kill("e")
-        await pause(3)
-        assert await reasons(cluster.hosts["a"], "b") == expected
-        assert await reasons(cluster.hosts["a"], "e") == ["unknown"]
-
-    on_cluster(5, test)
+async def test_the_copies_of_keys_count(cluster, /, replicas, expected):
+    await fill(cluster.hosts["e"], replicas=replicas)
+    await cluster.kill("e")
+    await pause(3)
+    assert await reasons(cluster.hosts["a"], "b") == expected
+    assert await reasons(cluster.hosts["a"], "e") == ["unknown"]
 
 
-def test_updates_that_only_one_host_has_count_and_its_stop_warns(monkeypatch):
-    async def test(cluster):
-        host = cluster.hosts["b"]
-        store = await fill(host)
-        send = host.mesh.send
-        monkeypatch.setattr(
-            host.mesh,
-            "send",
-            lambda peer, message, *lane: (
-                message.get("k") not in ("push", "ae") and send(peer, message, *lane)
-            ),
-        )
-        await store.put("last", 1)
-        assert await reasons(cluster.hosts["a"], "b") == ["updates_pending"]
-        assert await reasons(host, "b") == ["updates_pending"]
-        await cluster.stop_host("b")
-        assert "'notes'" in warnings(host)[0]
-
-    on_cluster(3, test)
+@pytest.mark.runner(3, run=on_cluster)
+async def test_updates_that_only_one_host_has_count_and_its_stop_warns(cluster, /, monkeypatch):
+    host = cluster.hosts["b"]
+    store = await fill(host)
+    send = host.mesh.send
+    monkeypatch.setattr(
+        host.mesh,
+        "send",
+        lambda peer, message, *lane: (
+            message.get("k") not in ("push", "ae") and send(peer, message, *lane)
+        ),
+    )
+    await store.put("last", 1)
+    assert await reasons(cluster.hosts["a"], "b") == ["updates_pending"]
+    assert await reasons(host, "b") == ["updates_pending"]
+    await cluster.stop_host("b")
+    assert "'notes'" in warnings(host)[0]
 
 
 def test_hosts_without_health_reports_count(monkeypatch):
@@ -132,35 +123,31 @@ def test_hosts_without_health_reports_count(monkeypatch):
         await pause(3)
         assert await reasons(cluster.hosts["a"], "b") == ["no_quorum"]
 
-    on_cluster(3, test)
+    on_cluster(test, 3)
 
 
-def test_the_first_host_passes_its_keys_to_new_members_before_it_stops():
-    async def test(cluster):
-        first = cluster.hosts["a"]
-        await fill(first)
-        await grow(cluster)
-        answer = await first.ok_to_stop(timeout=0.05)
-        assert "keys_moving" in [problem.kind for problem in answer.problems]
-        await cluster.stop_host("a")
-        store = cluster.hosts["c"].store("notes")
-        assert [await store.get(key) for key in KEYS] == KEYS
-        assert not warnings(first)
-
-    on_cluster(1, test)
+@pytest.mark.runner(1, run=on_cluster)
+async def test_the_first_host_passes_its_keys_to_new_members_before_it_stops(cluster, /):
+    first = cluster.hosts["a"]
+    await fill(first)
+    await grow(cluster)
+    answer = await first.ok_to_stop(timeout=0.05)
+    assert "keys_moving" in [problem.kind for problem in answer.problems]
+    await cluster.stop_host("a")
+    store = cluster.hosts["c"].store("notes")
+    assert [await store.get(key) for key in KEYS] == KEYS
+    assert not warnings(first)
 
 
-def test_the_only_owner_of_keys_warns_without_delaying_its_stop():
-    async def test(cluster):
-        host, now = cluster.hosts["b"], asyncio.get_running_loop().time
-        await fill(host, replicas=1)
-        assert await reasons(cluster.hosts["a"], "b") == ["only_copy"]
-        began = now()
-        await cluster.stop_host("b")
-        assert now() - began < 2
-        assert "'notes'" in warnings(host)[0]
-
-    on_cluster(3, test)
+@pytest.mark.runner(3, run=on_cluster)
+async def test_the_only_owner_of_keys_warns_without_delaying_its_stop(cluster, /):
+    host, now = cluster.hosts["b"], asyncio.get_running_loop().time
+    await fill(host, replicas=1)
+    assert await reasons(cluster.hosts["a"], "b") == ["only_copy"]
+    began = now()
+    await cluster.stop_host("b")
+    assert now() - began < 2
+    assert "'notes'" in warnings(host)[0]
 
 
 async def block_a_move(cluster):
@@ -175,42 +162,33 @@ async def block_a_move(cluster):
 
 
 @pytest.mark.parametrize("stopped", ["b", "abdex"])
-def test_a_stop_does_not_wait_for_a_blocked_move(stopped):
-    async def test(cluster):
-        await block_a_move(cluster)
-        host, now = cluster.hosts["b"], asyncio.get_running_loop().time
-        began = now()
-        await asyncio.gather(*map(cluster.stop_host, stopped))
-        assert now() - began < 10
-        assert "down: " in warnings(host)[0]
-
-    on_cluster(5, test)
+async def test_a_stop_does_not_wait_for_a_blocked_move(cluster, /, stopped):
+    await block_a_move(cluster)
+    host, now = cluster.hosts["b"], asyncio.get_running_loop().time
+    began = now()
+    await asyncio.gather(*map(cluster.stop_host, stopped))
+    assert now() - began < 10
+    assert "down: " in warnings(host)[0]
 
 
-def test_a_dead_owner_is_the_reason_until_its_keys_have_new_copies():
-    async def test(cluster):
-        await block_a_move(cluster)
-        while problems := (await cluster.hosts["a"].ok_to_stop("b", timeout=0.4)).problems:
-            assert [problem.kind for problem in problems] == ["only_copy"]
-            assert "(down: c)" in problems[0].text
-            await pause(0.1)
-
-    on_cluster(5, test)
+async def test_a_dead_owner_is_the_reason_until_its_keys_have_new_copies(cluster, /):
+    await block_a_move(cluster)
+    while problems := (await cluster.hosts["a"].ok_to_stop("b", timeout=0.4)).problems:
+        assert [problem.kind for problem in problems] == ["only_copy"]
+        assert "(down: c)" in problems[0].text
+        await pause(0.1)
 
 
-def test_a_kill_ends_the_wait_of_a_graceful_stop():
-    async def test(cluster):
-        await block_a_move(cluster)
-        host, now = cluster.hosts["b"], asyncio.get_running_loop().time
-        stopping = asyncio.create_task(cluster.stop_host("b"))
-        await pause(0.5)
-        assert not stopping.done()
-        began = now()
-        await host.kill()
-        assert now() - began < 0.2
-        await stopping
-
-    on_cluster(5, test)
+async def test_a_kill_ends_the_wait_of_a_graceful_stop(cluster, /):
+    await block_a_move(cluster)
+    host, now = cluster.hosts["b"], asyncio.get_running_loop().time
+    stopping = asyncio.create_task(cluster.stop_host("b"))
+    await pause(0.5)
+    assert not stopping.done()
+    began = now()
+    await host.kill()
+    assert now() - began < 0.2
+    await stopping
 
 
 def test_a_stop_waits_while_a_long_move_advances(monkeypatch):
@@ -230,43 +208,38 @@ def test_a_stop_waits_while_a_long_move_advances(monkeypatch):
         assert now() - began > 5
         assert not warnings(first)
 
-    on_cluster(1, test)
+    on_cluster(test, 1)
 
 
 @pytest.mark.parametrize("then", ["restart", "remove"])
-def test_updates_of_a_dead_host_count_until_it_returns_or_is_removed(then, monkeypatch):
-    async def test(cluster):
-        host, dying = cluster.hosts["a"], cluster.hosts["e"]
-        await fill(dying)
-        send = dying.mesh.send
-        monkeypatch.setattr(
-            dying.mesh, "send", lambda peer, *rest: peer == "b" and send(peer, *rest)
-        )
-        await asyncio.gather(
-            *(dying.store("notes").put(key, 2, timeout=0.2) for key in KEYS), return_exceptions=True
-        )
-        await pause(0.1)
-        await cluster.kill("e")
-        await pause(3)
-        assert await reasons(host, "b") == ["updates_pending"]
-        await (host.members.remove if then == "remove" else cluster.restart)("e")
-        await pause(30)
-        assert await reasons(host, "b") == []
-
-    on_cluster(5, test)
+async def test_updates_of_a_dead_host_count_until_it_returns_or_is_removed(
+    cluster, /, then, monkeypatch
+):
+    host, dying = cluster.hosts["a"], cluster.hosts["e"]
+    await fill(dying)
+    send = dying.mesh.send
+    monkeypatch.setattr(dying.mesh, "send", lambda peer, *rest: peer == "b" and send(peer, *rest))
+    await asyncio.gather(
+        *(dying.store("notes").put(key, 2, timeout=0.2) for key in KEYS), return_exceptions=True
+    )
+    await pause(0.1)
+    await cluster.kill("e")
+    await pause(3)
+    assert await reasons(host, "b") == ["updates_pending"]
+    await (host.members.remove if then == "remove" else cluster.restart)("e")
+    await pause(30)
+    assert await reasons(host, "b") == []
 
 
-def test_the_eventual_state_of_agents_counts():
+@pytest.mark.runner(1, run=on_cluster)
+async def test_the_eventual_state_of_agents_counts(cluster, /):
     class Notes(quorate.Agent):
         consistency = "eventual"
 
         async def write(self):
             await self.state.put("note", 1)
 
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        host.agents.register(Notes)
-        await host.agents.get(Notes, "notes").write()
-        assert await reasons(host, "a") == ["no_quorum", "only_copy"]
-
-    on_cluster(1, test)
+    host = cluster.hosts["a"]
+    host.agents.register(Notes)
+    await host.agents.get(Notes, "notes").write()
+    assert await reasons(host, "a") == ["no_quorum", "only_copy"]

@@ -10,7 +10,7 @@ from quorate.hosts.agents.directory.host_lease import HostLease
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import Cart, on_cluster, serve
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.runner(3, run=on_cluster)]
 
 
 def row_of(host, host_id):
@@ -19,159 +19,134 @@ def row_of(host, host_id):
 
 @pytest.mark.parametrize("end", ["kill", "stop_host"])
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_a_restarted_host_never_publishes_overridden_settings(count, end, monkeypatch):
+@pytest.mark.runner(run=on_cluster, forward=["count"])
+async def test_a_restarted_host_never_publishes_overridden_settings(
+    cluster, /, count, end, monkeypatch
+):
     published, tell = [], HostLease._tell
 
     async def recording(self, timeout_s):
         published.append(self._row())
         await tell(self, timeout_s)
 
-    async def test(cluster):
-        await serve(*cluster.hosts.values())
-        agents = list(cluster.hosts.values())[-1].agents
-        await agents.set_labels({"zone": "eu"}, "a")
-        await agents.set_capacity({"gpu": 2}, "a")
-        await agents.drain("a")
-        await getattr(cluster, end)("a")
-        monkeypatch.setattr(HostLease, "_tell", recording)
-        host = await cluster.restart("a", labels={"zone": "file"}, capacity={"gpu": 9})
-        await serve(host)
-        rows = {(r.draining, r.labels["zone"], r.capacity["gpu"]) for r in published if r.id == "a"}
-        assert rows == {(True, "eu", 2)}
+    await serve(*cluster.hosts.values())
+    agents = list(cluster.hosts.values())[-1].agents
+    await agents.set_labels({"zone": "eu"}, "a")
+    await agents.set_capacity({"gpu": 2}, "a")
+    await agents.drain("a")
+    await getattr(cluster, end)("a")
+    monkeypatch.setattr(HostLease, "_tell", recording)
+    host = await cluster.restart("a", labels={"zone": "file"}, capacity={"gpu": 9})
+    await serve(host)
+    rows = {(r.draining, r.labels["zone"], r.capacity["gpu"]) for r in published if r.id == "a"}
+    assert rows == {(True, "eu", 2)}
 
-        await host.request("hosts.reset", id="a")
-        row = row_of(host, "a")
-        assert (row["draining"], row["labels"]["zone"], row["capacity"]["gpu"]) == (True, "file", 9)
-        await host.agents.undrain()
-        assert not row_of(host, "a")["draining"]
-        assert overrides.read(host.group, "a") == {}
-
-    on_cluster(count, test)
+    await host.request("hosts.reset", id="a")
+    row = row_of(host, "a")
+    assert (row["draining"], row["labels"]["zone"], row["capacity"]["gpu"]) == (True, "file", 9)
+    await host.agents.undrain()
+    assert not row_of(host, "a")["draining"]
+    assert overrides.read(host.group, "a") == {}
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_a_host_can_be_drained_while_it_is_down(count):
-    async def test(cluster):
-        await serve(*cluster.hosts.values())
-        agents = cluster.hosts["a"].agents
-        await cluster.kill("b")
-        await pause(0.1)
-        assert await agents.drain("b") == 0
-        await serve(await cluster.restart("b"))
-        for number in range(20):
-            await agents.start(Cart, f"cart:{number}")
-        assert not await agents.list(host="b")
-        with pytest.raises(quorate.NotFound, match="not a member"):
-            await agents.drain("nobody")
-
-    on_cluster(count, test)
+@pytest.mark.runner(run=on_cluster, forward=["count"])
+async def test_a_host_can_be_drained_while_it_is_down(cluster, /, count):
+    await serve(*cluster.hosts.values())
+    agents = cluster.hosts["a"].agents
+    await cluster.kill("b")
+    await pause(0.1)
+    assert await agents.drain("b") == 0
+    await serve(await cluster.restart("b"))
+    for number in range(20):
+        await agents.start(Cart, f"cart:{number}")
+    assert not await agents.list(host="b")
+    with pytest.raises(quorate.NotFound, match="not a member"):
+        await agents.drain("nobody")
 
 
-def test_the_drain_of_a_graceful_stop_is_not_stored():
-    async def test(cluster):
-        await serve(*cluster.hosts.values())
-        for number in range(12):
-            await cluster.hosts["a"].agents.start(Cart, f"cart:{number}")
-        assert await cluster.hosts["a"].agents.list(host="b")
-        await cluster.stop_host("b")
-        await serve(await cluster.restart("b"))
-        assert not row_of(cluster.hosts["a"], "b")["draining"]
-
-    on_cluster(3, test)
+async def test_the_drain_of_a_graceful_stop_is_not_stored(cluster, /):
+    await serve(*cluster.hosts.values())
+    for number in range(12):
+        await cluster.hosts["a"].agents.start(Cart, f"cart:{number}")
+    assert await cluster.hosts["a"].agents.list(host="b")
+    await cluster.stop_host("b")
+    await serve(await cluster.restart("b"))
+    assert not row_of(cluster.hosts["a"], "b")["draining"]
 
 
 @pytest.mark.parametrize("remover", ["a", "c"])
-def test_a_member_that_is_added_again_has_no_overrides(remover):
-    async def test(cluster):
-        host, other = cluster.hosts["a"], cluster.hosts["c"]
-        await serve(*cluster.hosts.values())
-        await host.agents.drain("b")
-        await host.agents.drain("c")
-        await cluster.hosts[remover].members.remove("c")
-        await pause(8)
-        await host.members.add("c", other.address)
-        await pause(5)
-        assert not row_of(host, "c")["draining"]
-        assert row_of(host, "b")["draining"]
-
-    on_cluster(3, test)
+async def test_a_member_that_is_added_again_has_no_overrides(cluster, /, remover):
+    host, other = cluster.hosts["a"], cluster.hosts["c"]
+    await serve(*cluster.hosts.values())
+    await host.agents.drain("b")
+    await host.agents.drain("c")
+    await cluster.hosts[remover].members.remove("c")
+    await pause(8)
+    await host.members.add("c", other.address)
+    await pause(5)
+    assert not row_of(host, "c")["draining"]
+    assert row_of(host, "b")["draining"]
 
 
-def test_a_host_stores_what_an_earlier_release_asks_of_it():
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        await serve(*cluster.hosts.values())
-        await host.group.requests.ask("b", remote.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1)
-        await host.group.requests.ask("b", remote.DRAIN, [900], 1)
-        await pause(1)
-        assert overrides.read(host.group, "b") == {"draining": True, "labels": {"zone": "eu"}}
-
-    on_cluster(3, test)
+async def test_a_host_stores_what_an_earlier_release_asks_of_it(cluster, /):
+    host = cluster.hosts["a"]
+    await serve(*cluster.hosts.values())
+    await host.group.requests.ask("b", remote.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1)
+    await host.group.requests.ask("b", remote.DRAIN, [900], 1)
+    await pause(1)
+    assert overrides.read(host.group, "b") == {"draining": True, "labels": {"zone": "eu"}}
 
 
-def test_a_host_follows_an_override_that_nobody_announces():
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        await serve(*cluster.hosts.values())
-        await overrides.store(host.group, "b", {"draining": True}, 5)
-        await pause(1)
-        assert row_of(host, "b")["draining"]
-
-    on_cluster(3, test)
+async def test_a_host_follows_an_override_that_nobody_announces(cluster, /):
+    host = cluster.hosts["a"]
+    await serve(*cluster.hosts.values())
+    await overrides.store(host.group, "b", {"draining": True}, 5)
+    await pause(1)
+    assert row_of(host, "b")["draining"]
 
 
-def test_a_setting_that_could_not_be_published_is_not_stored():
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        with pytest.raises(quorate.UsageError, match="256 KiB"):
-            await host.agents.set_labels({"zone": "x" * (2 << 20)})
-        with pytest.raises(quorate.UsageError, match="nan"):
-            await host.agents.set_capacity({"gpu": float("nan")})
-        assert overrides.read(host.group, "a") == {}
-
-    on_cluster(1, test)
+@pytest.mark.runner(1, run=on_cluster)
+async def test_a_setting_that_could_not_be_published_is_not_stored(cluster, /):
+    host = cluster.hosts["a"]
+    with pytest.raises(quorate.UsageError, match="256 KiB"):
+        await host.agents.set_labels({"zone": "x" * (2 << 20)})
+    with pytest.raises(quorate.UsageError, match="nan"):
+        await host.agents.set_capacity({"gpu": float("nan")})
+    assert overrides.read(host.group, "a") == {}
 
 
-def test_a_running_host_of_an_earlier_release_cannot_be_reset(monkeypatch):
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        await serve(*cluster.hosts.values())
-        monkeypatch.setattr(host.group.versions, "release_of", lambda peer: OLD_RELEASE)
-        await host.agents.set_labels({"zone": "eu"}, "b")
-        await host.agents.undrain("b")
-        with pytest.raises(quorate.UsageError, match="earlier release"):
-            await host.agents.reset_host("b")
-        assert overrides.read(host.group, "b") == {"labels": {"zone": "eu"}}
-        await cluster.stop_host("b")
-        await pause(3)
+async def test_a_running_host_of_an_earlier_release_cannot_be_reset(cluster, /, monkeypatch):
+    host = cluster.hosts["a"]
+    await serve(*cluster.hosts.values())
+    monkeypatch.setattr(host.group.versions, "release_of", lambda peer: OLD_RELEASE)
+    await host.agents.set_labels({"zone": "eu"}, "b")
+    await host.agents.undrain("b")
+    with pytest.raises(quorate.UsageError, match="earlier release"):
         await host.agents.reset_host("b")
-        assert overrides.read(host.group, "b") == {}
-
-    on_cluster(3, test)
+    assert overrides.read(host.group, "b") == {"labels": {"zone": "eu"}}
+    await cluster.stop_host("b")
+    await pause(3)
+    await host.agents.reset_host("b")
+    assert overrides.read(host.group, "b") == {}
 
 
 @pytest.mark.parametrize(
     ("method", "args"), [(remote.SETTINGS, [{"draining": True}, -1]), (remote.DRAIN, [-1])]
 )
-def test_a_request_whose_deadline_has_passed_is_not_a_usage_error(method, args):
-    async def test(cluster):
-        await serve(*cluster.hosts.values())
-        with pytest.raises(quorate.Unavailable):
-            await cluster.hosts["a"].group.requests.ask("b", method, args, 1)
-
-    on_cluster(3, test)
+async def test_a_request_whose_deadline_has_passed_is_not_a_usage_error(cluster, /, method, args):
+    await serve(*cluster.hosts.values())
+    with pytest.raises(quorate.Unavailable):
+        await cluster.hosts["a"].group.requests.ask("b", method, args, 1)
 
 
-def test_health_warns_while_every_host_is_drained():
-    async def test(cluster):
-        host = cluster.hosts["a"]
-        await serve(*cluster.hosts.values())
-        for name in cluster.hosts:
-            assert await host.health()
-            await host.agents.drain(name)
-        (problem,) = (await host.health()).problems
-        assert problem.kind == "agents_unplaced" and "every host is drained" in problem.text
-        await host.agents.undrain("b")
+async def test_health_warns_while_every_host_is_drained(cluster, /):
+    host = cluster.hosts["a"]
+    await serve(*cluster.hosts.values())
+    for name in cluster.hosts:
         assert await host.health()
-
-    on_cluster(3, test)
+        await host.agents.drain(name)
+    (problem,) = (await host.health()).problems
+    assert problem.kind == "agents_unplaced" and "every host is drained" in problem.text
+    await host.agents.undrain("b")
+    assert await host.health()

@@ -33,73 +33,71 @@ async def says_so(host):
 @pytest.mark.parametrize("when", ["running", "down"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("count", [3, 5])
-def test_a_removed_host_says_so_until_it_is_added_again(count, role, when):
-    async def test(cluster):
-        await serve(*cluster.hosts.values())
-        leader = await cluster.leader()
-        await leader.store("notes").put("key", 0)
-        member, follower, *_ = (host for host in cluster.hosts.values() if host is not leader)
-        removed = leader if role == "leader" else follower
-        if when == "down":
-            await cluster.kill(removed)
-            await pause(2)
-        await member.members.remove(removed.id)
-        for wait_s in (1, 10):
-            await pause(wait_s)
-            if when == "running":
-                await says_so(removed)
-        if when == "running":
-            await cluster.kill(removed)
-        removed = await cluster.restart(removed.id)
+@pytest.mark.runner(run=on_cluster, forward=["count"])
+async def test_a_removed_host_says_so_until_it_is_added_again(cluster, /, count, role, when):
+    await serve(*cluster.hosts.values())
+    leader = await cluster.leader()
+    await leader.store("notes").put("key", 0)
+    member, follower, *_ = (host for host in cluster.hosts.values() if host is not leader)
+    removed = leader if role == "leader" else follower
+    if when == "down":
+        await cluster.kill(removed)
         await pause(2)
-        await says_so(removed)
+    await member.members.remove(removed.id)
+    for wait_s in (1, 10):
+        await pause(wait_s)
+        if when == "running":
+            await says_so(removed)
+    if when == "running":
+        await cluster.kill(removed)
+    removed = await cluster.restart(removed.id)
+    await pause(2)
+    await says_so(removed)
 
-        await member.members.add(removed.id, removed.address)
-        await removed.ready()
-        await removed.kv.put("key", 2)
-        for other in [host for host in cluster.hosts.values() if host is not removed]:
-            await cluster.kill(other)
-        await pause(5)
-        with pytest.raises(quorate.NoQuorum):
-            await removed.kv.put("key", 3)
-
-    on_cluster(count, test)
+    await member.members.add(removed.id, removed.address)
+    await removed.ready()
+    await removed.kv.put("key", 2)
+    for other in [host for host in cluster.hosts.values() if host is not removed]:
+        await cluster.kill(other)
+    await pause(5)
+    with pytest.raises(quorate.NoQuorum):
+        await removed.kv.put("key", 3)
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("name", ["x", "c"])
-def test_a_joining_host_is_not_removed_by_the_configurations_that_it_replays(name, restarts):
-    async def test(cluster):
-        member = cluster.hosts["a"]
-        await cluster.kill("d")
-        await member.members.remove("d", retry=5)
-        await member.members.remove("c", retry=5)
-        await cluster.kill("c")
-        for number in range(60):
-            await member.kv.put(f"key:{number}", bytes(300_000))
-        machine = cluster._machine("c")
-        machine.disk.wipe(machine.rng)
+@pytest.mark.runner(4, run=on_cluster)
+async def test_a_joining_host_is_not_removed_by_the_configurations_that_it_replays(
+    cluster, /, name, restarts
+):
+    member = cluster.hosts["a"]
+    await cluster.kill("d")
+    await member.members.remove("d", retry=5)
+    await member.members.remove("c", retry=5)
+    await cluster.kill("c")
+    for number in range(60):
+        await member.kv.put(f"key:{number}", bytes(300_000))
+    machine = cluster._machine("c")
+    machine.disk.wipe(machine.rng)
+    joiner = await cluster.restart(name, join=True)
+    adding = asyncio.create_task(member.members.add(name, joiner.address, timeout=60))
+    engine = joiner.runtime.raft.engine
+    while engine.configuration.ids != {"a", "b"} or (
+        engine.applied_index < engine.configuration_index
+    ):
+        assert not adding.done() or not engine.configuration.is_voter(name)
+        await pause(0.001)
+    adding.cancel()
+    for other in "ab":
+        await cluster.kill(other)
+    await pause(3)
+    if restarts:
+        await cluster.kill(name)
         joiner = await cluster.restart(name, join=True)
-        adding = asyncio.create_task(member.members.add(name, joiner.address, timeout=60))
-        engine = joiner.runtime.raft.engine
-        while engine.configuration.ids != {"a", "b"} or (
-            engine.applied_index < engine.configuration_index
-        ):
-            assert not adding.done() or not engine.configuration.is_voter(name)
-            await pause(0.001)
-        adding.cancel()
-        for other in "ab":
-            await cluster.kill(other)
-        await pause(3)
-        if restarts:
-            await cluster.kill(name)
-            joiner = await cluster.restart(name, join=True)
-        assert name not in joiner.configuration
-        assert joiner.status()["role"] != "removed"
-        with pytest.raises((quorate.NoQuorum, quorate.NoLeader, quorate.Timeout)):
-            await joiner.kv.put("key", 1)
-
-    on_cluster(4, test)
+    assert name not in joiner.configuration
+    assert joiner.status()["role"] != "removed"
+    with pytest.raises((quorate.NoQuorum, quorate.NoLeader, quorate.Timeout)):
+        await joiner.kv.put("key", 1)
 
 
 @pytest.mark.runner(run=run_real)

@@ -19,16 +19,14 @@ def versions(cluster):
 
 
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_the_switch_is_automatic_by_default(count):
-    async def test(cluster):
-        await pause(3)
-        status = cluster.hosts["a"].status()
-        assert versions(cluster) == {COMMAND_VERSION}
-        assert status["upgrade_waits_for"] is None
-        assert {member["version"] for member in status["members"]} == {quorate.__version__}
-        assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
-
-    on_cluster(count, test)
+@pytest.mark.runner(run=on_cluster, forward=["count"])
+async def test_the_switch_is_automatic_by_default(cluster, /, count):
+    await pause(3)
+    status = cluster.hosts["a"].status()
+    assert versions(cluster) == {COMMAND_VERSION}
+    assert status["upgrade_waits_for"] is None
+    assert {member["version"] for member in status["members"]} == {quorate.__version__}
+    assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
 
 @pytest.mark.parametrize("limit", [4, 7])
@@ -54,15 +52,13 @@ def test_a_postponed_cluster_works_until_it_is_finalized(count, limit):
         await restarted.ready(30)
         await restarted.kv.put("large", bytes(2 << 20))
 
-    on_cluster(count, test, command_version_max=limit)
+    on_cluster(test, count, command_version_max=limit)
 
 
-def test_a_postponed_feature_names_the_command_that_enables_it():
-    async def test(cluster):
-        with pytest.raises(quorate.NotCommitted, match="quorate upgrade finalize"):
-            await cluster.hosts["b"].kv.put("large", bytes(2 << 20))
-
-    on_cluster(3, test, command_version_max=4)
+@pytest.mark.runner(3, run=on_cluster, command_version_max=4)
+async def test_a_postponed_feature_names_the_command_that_enables_it(cluster, /):
+    with pytest.raises(quorate.NotCommitted, match="quorate upgrade finalize"):
+        await cluster.hosts["b"].kv.put("large", bytes(2 << 20))
 
 
 @pytest.mark.parametrize("leader", "ac")
@@ -84,7 +80,7 @@ def test_a_postponement_outlasts_the_only_member_that_asked_for_it(leader, monke
         assert cluster.hosts["a"].status()["command_version"] == 7
         assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
-    on_cluster(3, test, command_version_max=7)
+    on_cluster(test, 3, command_version_max=7)
 
 
 def test_finalizing_is_refused_while_a_member_is_old_and_leaves_no_decision(monkeypatch):
@@ -97,28 +93,24 @@ def test_finalizing_is_refused_while_a_member_is_old_and_leaves_no_decision(monk
         await pause(10)
         assert versions(cluster) == {7}
 
-    on_cluster(3, test, command_version_max=7)
+    on_cluster(test, 3, command_version_max=7)
 
 
-def test_health_reports_a_state_that_has_lost_its_version():
-    async def test(cluster):
-        await pause(3)
-        leader = await cluster.leader()
-        damaged = next(host for host in cluster.hosts.values() if host is not leader)
-        damaged.machine._time.log_version = 0
-        problems = (await leader.health()).problems
-        assert [(one.kind, one.hosts) for one in problems] == [("damaged", (damaged.id,))]
-
-    on_cluster(3, test, command_version_max=7)
+@pytest.mark.runner(3, run=on_cluster, command_version_max=7)
+async def test_health_reports_a_state_that_has_lost_its_version(cluster, /):
+    await pause(3)
+    leader = await cluster.leader()
+    damaged = next(host for host in cluster.hosts.values() if host is not leader)
+    damaged.machine._time.log_version = 0
+    problems = (await leader.health()).problems
+    assert [(one.kind, one.hosts) for one in problems] == [("damaged", (damaged.id,))]
 
 
-def test_the_longest_handshake_fits_the_limits_of_earlier_releases():
-    async def test(cluster):
-        about = dict(cluster.hosts["a"].runtime.tell())
-        assert "address" in about
-        checked(about | {"address": "x" * 255})
-
-    on_cluster(3, test, command_version_max=7)
+@pytest.mark.runner(3, run=on_cluster, command_version_max=7)
+async def test_the_longest_handshake_fits_the_limits_of_earlier_releases(cluster, /):
+    about = dict(cluster.hosts["a"].runtime.tell())
+    assert "address" in about
+    checked(about | {"address": "x" * 255})
 
 
 @pytest.mark.parametrize("limit", [2, 70])

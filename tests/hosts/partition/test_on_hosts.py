@@ -13,8 +13,9 @@ from quorate import Host
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.partition.stores import PartitionStores
 from quorate.hosts.partition.view import PartitionEvent
+from tests.async_tests import run_test
 from tests.hosts.host.support import cut, heal
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
 async def whole(hosts: list[Host]) -> dict[str, tuple[int, int]]:
@@ -92,38 +93,34 @@ async def test_both_sides_report_a_partition_and_its_heal() -> None:
 
 
 @pytest.mark.parametrize("last", ["a", "c"])
-def test_a_conflict_that_another_host_resolved_is_reported_with_its_winner(last: str) -> None:
+async def test_a_conflict_that_another_host_resolved_is_reported_with_its_winner(last: str) -> None:
     """b reaches c long before a does, and the digests that it compares with a bring the result."""
-
-    async def scenario() -> None:
-        async with VirtualCluster.local(3, **FAST) as cluster:
-            a, b, c = cluster.hosts.values()
-            carts = {host.id: host.store("carts") for host in (a, b, c)}
-            await carts["a"].put("ann", 0, wait_for=3)
-            told = await whole([a, b, c])
-            cut(c, [a, b])
-            await asyncio.gather(*(event_of(h, "partitioned", told[h.id][0]) for h in (a, c)))
-            first = "c" if last == "a" else "a"
-            await carts[first].put("ann", f"from {first}")
-            await carts[last].put("ann", f"from {last}")
-            loser, changed = (a if last == "c" else c), asyncio.Event()
-            carts[loser.id].on_change(lambda *_: changed.set())
-            heal(c, [b])
-            await changed.wait()
-            assert await carts[loser.id].get("ann") == f"from {last}"
-            assert [met async for met in carts[loser.id].conflicts(follow=False)] == []
-            heal(c, [a])
-            await whole([a, b, c])
-            found = [by_key(one) for one in loser.partition.reports()]
-            ann = next(keys["ann"] for keys in found if "ann" in keys)
-            assert (ann["resolver"], ann["reason"]) == ("lww", "overwritten")
-            assert ann["winner"]["value"] == f"from {last}"
-            assert [lost["value"] for lost in ann["losers"]] == [f"from {first}"]
-
-    run_scenario(scenario())
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        carts = {host.id: host.store("carts") for host in (a, b, c)}
+        await carts["a"].put("ann", 0, wait_for=3)
+        told = await whole([a, b, c])
+        cut(c, [a, b])
+        await asyncio.gather(*(event_of(h, "partitioned", told[h.id][0]) for h in (a, c)))
+        first = "c" if last == "a" else "a"
+        await carts[first].put("ann", f"from {first}")
+        await carts[last].put("ann", f"from {last}")
+        loser, changed = (a if last == "c" else c), asyncio.Event()
+        carts[loser.id].on_change(lambda *_: changed.set())
+        heal(c, [b])
+        await changed.wait()
+        assert await carts[loser.id].get("ann") == f"from {last}"
+        assert [met async for met in carts[loser.id].conflicts(follow=False)] == []
+        heal(c, [a])
+        await whole([a, b, c])
+        found = [by_key(one) for one in loser.partition.reports()]
+        ann = next(keys["ann"] for keys in found if "ann" in keys)
+        assert (ann["resolver"], ann["reason"]) == ("lww", "overwritten")
+        assert ann["winner"]["value"] == f"from {last}"
+        assert [lost["value"] for lost in ann["losers"]] == [f"from {first}"]
 
 
 def test_a_host_that_reports_only_what_met_on_it_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PartitionStores, "on_overwritten", lambda self, conflict: None)
     with pytest.raises(AssertionError):
-        test_a_conflict_that_another_host_resolved_is_reported_with_its_winner("c")
+        run_test(test_a_conflict_that_another_host_resolved_is_reported_with_its_winner, last="c")

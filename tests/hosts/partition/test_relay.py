@@ -124,19 +124,15 @@ async def test_return_to_the_direct_link_fails_no_call_and_loses_no_tell() -> No
         assert not caller.runtime.relay._routes
 
 
-def test_error_names_the_link_if_no_host_announces_relaying(
+async def test_error_names_the_link_if_no_host_announces_relaying(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(relay.Relay, "about", lambda self: {})
-
-    async def scenario() -> None:
-        async with followers() as (network, caller, owner, recorder):
-            network.block(network.links[caller.id, owner.id], 0.0)
-            await asyncio.sleep(3)  # tidy-ok: virtual time
-            with pytest.raises(quorate.Timeout, match=f"link from '{caller.id}' to '{owner.id}'"):
-                await recorder.recorded()
-
-    run(scenario())
+    async with followers() as (network, caller, owner, recorder):
+        network.block(network.links[caller.id, owner.id], 0.0)
+        await asyncio.sleep(3)  # tidy-ok: virtual time
+        with pytest.raises(quorate.Timeout, match=f"link from '{caller.id}' to '{owner.id}'"):
+            await recorder.recorded()
 
 
 async def test_a_loss_is_reported_even_if_the_relay_loses_its_link_to_the_sender_too() -> None:
@@ -213,30 +209,28 @@ async def test_a_burst_through_the_relay_fails_no_call(load: str) -> None:
         assert await unrelated == []
 
 
-def test_a_full_route_refuses_one_lane_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_route_refuses_one_lane_and_loses_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(relay, "WINDOW_BYTES", 2_000_000)
-
-    async def scenario() -> None:
-        async with followers() as (network, caller, owner, _):
-            await narrow_relayed_route(network, caller, owner)
-            received: list[int] = []
-            owner.runtime.relay.deliver = lambda _, message: received.extend(message.get("n", ()))
-            send, sent, refused = caller.runtime.relay.send, 0, 0
-            while sent < 60:
-                message = {"type": "res", "n": [sent], "data": bytes(100_000)}
-                if send(owner.id, message, Lane.BULK):
-                    sent += 1
-                else:
-                    refused += 1
-                    assert send(owner.id, {"type": "res", "n": []})
-                assert sent - len(received) <= 20
-                await asyncio.sleep(0.04)  # tidy-ok: virtual time
-            network.heal()
-            await asyncio.sleep(3)  # tidy-ok: virtual time
-            assert refused and received == list(range(60))
-            assert not caller.runtime.relay._routes
-
-    run(scenario())
+    async with followers() as (network, caller, owner, _):
+        await narrow_relayed_route(network, caller, owner)
+        received: list[int] = []
+        owner.runtime.relay.deliver = lambda _, message: received.extend(message.get("n", ()))
+        send, sent, refused = caller.runtime.relay.send, 0, 0
+        while sent < 60:
+            message = {"type": "res", "n": [sent], "data": bytes(100_000)}
+            if send(owner.id, message, Lane.BULK):
+                sent += 1
+            else:
+                refused += 1
+                assert send(owner.id, {"type": "res", "n": []})
+            assert sent - len(received) <= 20
+            await asyncio.sleep(0.04)  # tidy-ok: virtual time
+        network.heal()
+        await asyncio.sleep(3)  # tidy-ok: virtual time
+        assert refused and received == list(range(60))
+        assert not caller.runtime.relay._routes
 
 
 def slow_down(network, pairs, slow_s: float, bytes_per_s: float | None) -> None:

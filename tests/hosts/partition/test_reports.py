@@ -20,6 +20,7 @@ from quorate.hosts.partition.reconciliation import (
     Version,
 )
 from quorate.hosts.partition.view import Links
+from tests.async_tests import run_test
 from tests.core.group.virtual import run_virtual
 
 HERE, FRIEND, THERE = 1, 2, 3
@@ -122,36 +123,33 @@ def keys_of(report: dict[str, Any]) -> list[str]:
     return sorted(row["key"] for row in report["diverged"])
 
 
-def test_the_report_names_what_was_changed_on_both_sides() -> None:
-    async def scenario(world: PartitionedHost) -> None:
-        for key in ("both", "here only", "there only", "counter", "before"):
-            world.change(key, HERE)
-        await world.wait(10)
-        await world.cut()
-        ours = world.change("both", HERE)
-        world.change("here only", HERE)
-        world.change("counter", FRIEND, "pn_counter")
-        world.up = True
-        theirs = world.change("both", THERE)  # before the heal counts as one
-        world.conflict("both", theirs, ours)
-        world.change("there only", THERE)
-        world.change("counter", THERE)
-        await world.wait(1)
-        assert world.report()["outcome"] == "running"
-        world.stores.caught = True
-        report = await world.partition.wait_report(1)
-        assert keys_of(report) == ["both", "counter"]
-        both = next(row for row in report["diverged"] if row["key"] == "both")
-        assert (both["resolver"], both["winner"]["host"]) == ("lww", "c")
-        assert [loser["host"] for loser in both["losers"]] == ["a"]
-        assert report["peers"] == ["c"]
-        assert report["outcome"] == "complete"
-        assert report["diverged_keys"] == 2
-        traffic = report["traffic"]["c"]
-        assert (traffic["keys_sent"], traffic["keys_received"]) == (3, 3)
-        assert 1.0 <= report["apart_s"] <= 2.5
-
-    run_on_fakes(scenario)
+async def test_the_report_names_what_was_changed_on_both_sides(world: PartitionedHost, /) -> None:
+    for key in ("both", "here only", "there only", "counter", "before"):
+        world.change(key, HERE)
+    await world.wait(10)
+    await world.cut()
+    ours = world.change("both", HERE)
+    world.change("here only", HERE)
+    world.change("counter", FRIEND, "pn_counter")
+    world.up = True
+    theirs = world.change("both", THERE)  # before the heal counts as one
+    world.conflict("both", theirs, ours)
+    world.change("there only", THERE)
+    world.change("counter", THERE)
+    await world.wait(1)
+    assert world.report()["outcome"] == "running"
+    world.stores.caught = True
+    report = await world.partition.wait_report(1)
+    assert keys_of(report) == ["both", "counter"]
+    both = next(row for row in report["diverged"] if row["key"] == "both")
+    assert (both["resolver"], both["winner"]["host"]) == ("lww", "c")
+    assert [loser["host"] for loser in both["losers"]] == ["a"]
+    assert report["peers"] == ["c"]
+    assert report["outcome"] == "complete"
+    assert report["diverged_keys"] == 2
+    traffic = report["traffic"]["c"]
+    assert (traffic["keys_sent"], traffic["keys_received"]) == (3, 3)
+    assert 1.0 <= report["apart_s"] <= 2.5
 
 
 async def test_conflicts_within_one_side_are_not_in_the_heal_report(
@@ -165,39 +163,34 @@ async def test_conflicts_within_one_side_are_not_in_the_heal_report(
     assert (await world.partition.wait_report(1))["diverged"] == []
 
 
-def test_updates_from_a_brief_reconnection_are_in_the_next_report() -> None:
-    async def scenario(world: PartitionedHost) -> None:
-        await world.cut()
-        ours = world.change("k", HERE)
-        world.up = True
-        await world.wait(0.2)
-        world.conflict("k", world.change("k", THERE), ours)
-        world.up = False
-        await world.wait(20)
-        assert world.partition.reports() == []
-        await world.heal()
-        world.stores.caught = True
-        assert keys_of(await world.partition.wait_report(1)) == ["k"]
+async def test_updates_from_a_brief_reconnection_are_in_the_next_report(
+    world: PartitionedHost, /
+) -> None:
+    await world.cut()
+    ours = world.change("k", HERE)
+    world.up = True
+    await world.wait(0.2)
+    world.conflict("k", world.change("k", THERE), ours)
+    world.up = False
+    await world.wait(20)
+    assert world.partition.reports() == []
+    await world.heal()
+    world.stores.caught = True
+    assert keys_of(await world.partition.wait_report(1)) == ["k"]
 
-    run_on_fakes(scenario)
 
-
-def test_a_cut_that_is_noticed_late_misses_nothing() -> None:
+async def test_a_cut_that_is_noticed_late_misses_nothing(world: PartitionedHost, /) -> None:
     """What was changed here after the cable broke and before the links noticed."""
-
-    async def scenario(world: PartitionedHost) -> None:
-        await world.wait(10)
-        world.change("k", HERE)
-        await world.wait(3)
-        await world.cut()
-        await world.wait(3)
-        world.up = True
-        world.change("k", THERE)
-        await world.wait(1)
-        world.stores.caught = True
-        assert keys_of(await world.partition.wait_report(1)) == ["k"]
-
-    run_on_fakes(scenario)
+    await world.wait(10)
+    world.change("k", HERE)
+    await world.wait(3)
+    await world.cut()
+    await world.wait(3)
+    world.up = True
+    world.change("k", THERE)
+    await world.wait(1)
+    world.stores.caught = True
+    assert keys_of(await world.partition.wait_report(1)) == ["k"]
 
 
 async def test_updates_that_the_other_side_acknowledged_did_not_diverge(
@@ -309,9 +302,9 @@ MUTANTS: list[tuple[Callable[[pytest.MonkeyPatch], None], Callable[[], None]]] =
 )
 def test_a_report_that_misses_a_key_is_noticed(
     plant: Callable[[pytest.MonkeyPatch], None],
-    scenario: Callable[[], None],
+    scenario: Callable[..., object],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     plant(monkeypatch)
     with pytest.raises((AssertionError, StopIteration)):
-        scenario()
+        run_test(scenario)

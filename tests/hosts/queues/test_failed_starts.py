@@ -106,21 +106,17 @@ async def test_a_constructor_that_raises_counts():
         assert len(SCRIPT.starts) == 3
 
 
-def test_retry_sets_the_backoff_and_a_lasting_failure_is_reported():
-    async def scenario():
-        plan = Supervisor({"db": Db}, restarts_max=9, retry=Retry(9, delay=4, delay_max=8))
-        async with supervised(plan) as cluster:
-            began = asyncio.get_running_loop().time()
-            assert await ends(cluster, raising(ValueError("no"), 4), 40) == ""
-            waits = [later - at for at, later in pairwise([began, *SCRIPT.starts])]
-            assert all(
-                most / 2 <= one < most + 0.5
-                for one, most in zip(waits, [4, 4, 8, 8, 8], strict=True)
-            )
-            problems = cluster.hosts["a"].stores.problems
-            assert sum("'shop/db' keeps failing" in one for one in problems) == 1
-
-    run_scenario(scenario())
+async def test_retry_sets_the_backoff_and_a_lasting_failure_is_reported():
+    plan = Supervisor({"db": Db}, restarts_max=9, retry=Retry(9, delay=4, delay_max=8))
+    async with supervised(plan) as cluster:
+        began = asyncio.get_running_loop().time()
+        assert await ends(cluster, raising(ValueError("no"), 4), 40) == ""
+        waits = [later - at for at, later in pairwise([began, *SCRIPT.starts])]
+        assert all(
+            most / 2 <= one < most + 0.5 for one, most in zip(waits, [4, 4, 8, 8, 8], strict=True)
+        )
+        problems = cluster.hosts["a"].stores.problems
+        assert sum("'shop/db' keeps failing" in one for one in problems) == 1
     with pytest.raises(quorate.UsageError, match="omit on="):
         Supervisor({"db": Db}, retry=Retry(on=OSError))
 

@@ -11,7 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.commands import JOBS_VERSION
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues import test_attempts, test_queues, test_shutdown
-from tests.scenarios import FAST, add_old_member, run_scenario
+from tests.scenarios import FAST, add_old_member
 
 
 @pytest.fixture
@@ -63,7 +63,7 @@ def test_new_features_say_that_they_need_the_upgrade(upgrade):
 
 
 @pytest.mark.parametrize(("hosts", "seed"), [(1, 0), (3, 1), (5, 2)])
-def test_work_goes_on_through_the_switch(upgrade, hosts, seed):
+async def test_work_goes_on_through_the_switch(upgrade, hosts, seed):
     rng, starts = random.Random(seed), Counter()
 
     async def handle(value):
@@ -71,44 +71,41 @@ def test_work_goes_on_through_the_switch(upgrade, hosts, seed):
         await pause(2 if value == "long" else rng.random() * 0.004)
         return value
 
-    async def scenario():
-        async with VirtualCluster.local(hosts, **FAST) as cluster:
-            everyone = list(cluster.hosts.values())
-            first, last = everyone[0], everyone[-1]
-            workers = [
-                asyncio.ensure_future(host.queue(name).work(handle, concurrency=3, ttl=1))
-                for host in everyone
-                for name in ("q", "idle")
-            ]
-            await first.queue("hand").put(1)
-            taken = await anext(last.queue("hand").take())
-            slow = [
-                await first.queue("q").put("long"),
-                await first.queue("idle").put("later", delay=3),
-            ]
-            waiters = asyncio.gather(*slow)
+    async with VirtualCluster.local(hosts, **FAST) as cluster:
+        everyone = list(cluster.hosts.values())
+        first, last = everyone[0], everyone[-1]
+        workers = [
+            asyncio.ensure_future(host.queue(name).work(handle, concurrency=3, ttl=1))
+            for host in everyone
+            for name in ("q", "idle")
+        ]
+        await first.queue("hand").put(1)
+        taken = await anext(last.queue("hand").take())
+        slow = [
+            await first.queue("q").put("long"),
+            await first.queue("idle").put("later", delay=3),
+        ]
+        waiters = asyncio.gather(*slow)
 
-            async def call(number):
-                after_switch = count = 0
-                while after_switch < 3:
-                    value, count = f"{number}/{count}", count + 1
-                    assert await (await rng.choice(everyone).queue("q").put(value)) == value
-                    after_switch += first.machine.log_version >= JOBS_VERSION
+        async def call(number):
+            after_switch = count = 0
+            while after_switch < 3:
+                value, count = f"{number}/{count}", count + 1
+                assert await (await rng.choice(everyone).queue("q").put(value)) == value
+                after_switch += first.machine.log_version >= JOBS_VERSION
 
-            await pause(0.8)
-            callers = asyncio.gather(*map(call, range(6)))
-            await pause(0.05)
-            assert first.machine.log_version < JOBS_VERSION
-            upgrade()
-            await callers
-            await taken.done()
-            assert await waiters == ["long", "later"]
-            assert set(starts.values()) == {1} and not any(one.done() for one in workers)
-            figures = await last.queue("q").describe()
-            assert figures.items() >= {"depth": 0, "failures_total": 0}.items()
-            assert figures["put_total"] == len(starts) - 1
-            for worker in workers:
-                worker.cancel()
-            await asyncio.wait(workers)
-
-    run_scenario(scenario())
+        await pause(0.8)
+        callers = asyncio.gather(*map(call, range(6)))
+        await pause(0.05)
+        assert first.machine.log_version < JOBS_VERSION
+        upgrade()
+        await callers
+        await taken.done()
+        assert await waiters == ["long", "later"]
+        assert set(starts.values()) == {1} and not any(one.done() for one in workers)
+        figures = await last.queue("q").describe()
+        assert figures.items() >= {"depth": 0, "failures_total": 0}.items()
+        assert figures["put_total"] == len(starts) - 1
+        for worker in workers:
+            worker.cancel()
+        await asyncio.wait(workers)

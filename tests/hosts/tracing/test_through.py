@@ -185,19 +185,16 @@ def test_an_injected_fault_is_found(monkeypatch, left_out, scenario, found):
         run_scenario(scenario())
 
 
-def test_the_request_id_is_that_of_the_call_at_hand():
-    async def scenario():
-        async with one_on_b(Witness) as (cluster, one):
-            await cluster.hosts["a"].agents.start(Witness, "two")
-            await one.options(request_id="r-1").note("calls")
-            await one.note("calls")
-            await one.options(request_id="r-2").look("calls")
-            for _ in range(2):
-                await one.hand_on("stumble", "told")
-            await one.later("reminder", every=0.4)
-            await pause(1)
-
-    run_scenario(scenario())
+async def test_the_request_id_is_that_of_the_call_at_hand():
+    async with one_on_b(Witness) as (cluster, one):
+        await cluster.hosts["a"].agents.start(Witness, "two")
+        await one.options(request_id="r-1").note("calls")
+        await one.note("calls")
+        await one.options(request_id="r-2").look("calls")
+        for _ in range(2):
+            await one.hand_on("stumble", "told")
+        await one.later("reminder", every=0.4)
+        await pause(1)
     ids = {where: [one.request_id for one in seen] for where, seen in SEEN.items()}
     assert ids["calls"] == ["r-1", "", "r-2"]
     assert ids["told"][0] == ids["told"][1] != ids["told"][2]

@@ -33,7 +33,7 @@ class OwnClocks(VirtualCluster):
         return host
 
 
-def on(count, test, wrong=()):
+def on_own_clocks(test, count, wrong=()):
     """Run `test(cluster)`. `wrong` holds (host, seconds) of clocks that are wrong at bootstrap."""
 
     async def scenario():
@@ -44,6 +44,9 @@ def on(count, test, wrong=()):
             await test(cluster)
 
     run_scenario(scenario())
+
+
+pytestmark = pytest.mark.runner(run=on_own_clocks, forward=["count"])
 
 
 def clock(cluster, host):
@@ -78,38 +81,32 @@ async def restart_all(cluster, down_s, jumps=(), only=None):
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_time_keeps_its_pace_through_frequent_leader_changes(count):
-    async def test(cluster):
-        await cluster.hosts["a"].kv.put("k", 1, ttl=4)
-        began, seen = true_ms(cluster), dict.fromkeys(cluster.hosts, 0)
-        while await keys(cluster):
-            assert true_ms(cluster) - began < 4500
-            leader = await cluster.leader()
-            await leader.transfer_leadership(next(h for h in cluster.hosts if h != leader.id))
-            await pause(0.1)
-            assert_right(cluster)
-            for name, host in cluster.hosts.items():
-                assert host.group.time.now_ms() >= seen[name]
-                seen[name] = host.group.time.now_ms()
-        assert true_ms(cluster) - began > 3950
-
-    on(count, test)
+async def test_time_keeps_its_pace_through_frequent_leader_changes(cluster, /, count):
+    await cluster.hosts["a"].kv.put("k", 1, ttl=4)
+    began, seen = true_ms(cluster), dict.fromkeys(cluster.hosts, 0)
+    while await keys(cluster):
+        assert true_ms(cluster) - began < 4500
+        leader = await cluster.leader()
+        await leader.transfer_leadership(next(h for h in cluster.hosts if h != leader.id))
+        await pause(0.1)
+        assert_right(cluster)
+        for name, host in cluster.hosts.items():
+            assert host.group.time.now_ms() >= seen[name]
+            seen[name] = host.group.time.now_ms()
+    assert true_ms(cluster) - began > 3950
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
-def test_a_downtime_counts_when_the_wall_clocks_agree(count):
-    async def test(cluster):
-        await cluster.hosts["a"].kv.put("short", 1, ttl=20)
-        await cluster.hosts["a"].kv.put("long", 1, ttl=40)
-        await restart_all(cluster, 30)
-        assert await keys(cluster) == ["long"]
-        assert_right(cluster)
-        await pause(7)
-        assert await keys(cluster) == ["long"]
-        await pause(3.5)
-        assert await keys(cluster) == []
-
-    on(count, test)
+async def test_a_downtime_counts_when_the_wall_clocks_agree(cluster, /, count):
+    await cluster.hosts["a"].kv.put("short", 1, ttl=20)
+    await cluster.hosts["a"].kv.put("long", 1, ttl=40)
+    await restart_all(cluster, 30)
+    assert await keys(cluster) == ["long"]
+    assert_right(cluster)
+    await pause(7)
+    assert await keys(cluster) == ["long"]
+    await pause(3.5)
+    assert await keys(cluster) == []
 
 
 def one_wrong_clock(wrong, seconds, moment):
@@ -129,7 +126,7 @@ def one_wrong_clock(wrong, seconds, moment):
         await pause(6.5)
         assert await keys(cluster) == ["long"]
 
-    on(3, test, [(wrong, seconds)] if moment == "bootstrap" else ())
+    on_own_clocks(test, 3, [(wrong, seconds)] if moment == "bootstrap" else ())
 
 
 @pytest.mark.parametrize("moment", ["bootstrap", "running", "restart"])
@@ -145,54 +142,47 @@ def test_trusting_the_fastest_clock_is_caught(monkeypatch):
         one_wrong_clock("a", YEAR_S, "restart")
 
 
-def test_a_downtime_without_agreement_is_never_added_later():
-    async def test(cluster):
-        await cluster.hosts["a"].kv.put("before", 1, ttl=15)
-        await restart_all(cluster, 100, [("a", YEAR_S)], only="ab")
-        await cluster.hosts["b"].kv.put("after", 1, ttl=30)
-        await cluster.restart("c")
-        await pause(3)
-        assert_right(cluster)
-        await restart_all(cluster, 1)
-        assert await keys(cluster) == ["after", "before"]
-        await pause(12)
-        assert await keys(cluster) == ["after"]
-
-    on(3, test)
+@pytest.mark.runner(3, run=on_own_clocks)
+async def test_a_downtime_without_agreement_is_never_added_later(cluster, /):
+    await cluster.hosts["a"].kv.put("before", 1, ttl=15)
+    await restart_all(cluster, 100, [("a", YEAR_S)], only="ab")
+    await cluster.hosts["b"].kv.put("after", 1, ttl=30)
+    await cluster.restart("c")
+    await pause(3)
+    assert_right(cluster)
+    await restart_all(cluster, 1)
+    assert await keys(cluster) == ["after", "before"]
+    await pause(12)
+    assert await keys(cluster) == ["after"]
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_a_jump_of_all_clocks_moves_the_calendar_and_no_duration(count):
-    async def test(cluster):
-        a = cluster.hosts["a"]
-        await a.kv.put("k", 1, ttl=10)
-        for name in cluster.hosts:
-            clock(cluster, name).jump(YEAR_S)
-        await pause(2)
-        ahead_ms = a.group.time.to_wall_ms(a.group.time.now_ms()) - true_ms(cluster)
-        assert abs(ahead_ms - 1000 * YEAR_S) < 200
-        await restart_all(cluster, 1)
-        for name in cluster.hosts:
-            clock(cluster, name).repair()
-        await pause(2)
-        assert_right(cluster)
-        assert await keys(cluster) == ["k"]
-        await pause(5.5)
-        assert await keys(cluster) == []
-
-    on(count, test)
+async def test_a_jump_of_all_clocks_moves_the_calendar_and_no_duration(cluster, /, count):
+    a = cluster.hosts["a"]
+    await a.kv.put("k", 1, ttl=10)
+    for name in cluster.hosts:
+        clock(cluster, name).jump(YEAR_S)
+    await pause(2)
+    ahead_ms = a.group.time.to_wall_ms(a.group.time.now_ms()) - true_ms(cluster)
+    assert abs(ahead_ms - 1000 * YEAR_S) < 200
+    await restart_all(cluster, 1)
+    for name in cluster.hosts:
+        clock(cluster, name).repair()
+    await pause(2)
+    assert_right(cluster)
+    assert await keys(cluster) == ["k"]
+    await pause(5.5)
+    assert await keys(cluster) == []
 
 
-def test_a_restarted_host_counts_a_ttl_from_the_present():
-    async def test(cluster):
-        await cluster.kill("c")
-        await pause(20)
-        c = await cluster.restart("c")
-        await c.kv.put("k", 1, ttl=3)
-        await pause(2.5)
-        assert await keys(cluster) == ["k"]
-
-    on(3, test)
+@pytest.mark.runner(3, run=on_own_clocks)
+async def test_a_restarted_host_counts_a_ttl_from_the_present(cluster, /):
+    await cluster.kill("c")
+    await pause(20)
+    c = await cluster.restart("c")
+    await c.kv.put("k", 1, ttl=3)
+    await pause(2.5)
+    assert await keys(cluster) == ["k"]
 
 
 def test_an_idle_cluster_writes_one_entry_a_minute_and_no_revision(monkeypatch):
@@ -206,7 +196,7 @@ def test_an_idle_cluster_writes_one_entry_a_minute_and_no_revision(monkeypatch):
         await pause(61)
         assert (a.machine.applied_index, a.machine.revision) == (index + 1, revision)
 
-    on(1, test)
+    on_own_clocks(test, 1)
 
 
 def test_a_new_member_gets_time_and_deadlines_from_a_snapshot(monkeypatch):
@@ -234,7 +224,7 @@ def test_a_new_member_gets_time_and_deadlines_from_a_snapshot(monkeypatch):
     short = {"trailing_entries": 4, "compact_slack_entries": 2}
     monkeypatch.setattr(Runtime, "on_snapshot_installed", note)
     monkeypatch.setattr(runtime, "raft_config_of", lambda given: replace(config(given), **short))
-    on(3, test)
+    on_own_clocks(test, 3)
 
 
 def test_request_ids_age_across_restarts(monkeypatch):
@@ -250,7 +240,7 @@ def test_request_ids_age_across_restarts(monkeypatch):
         await pause(2)
         assert cluster.hosts["a"].machine.requests_size_bytes == 0
 
-    on(1, test)
+    on_own_clocks(test, 1)
 
 
 def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
@@ -291,7 +281,7 @@ def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
         await pause(2)
         assert f"commands of version {COMMAND_VERSION}" in a.group.versions.rejected["c"]
 
-    on(3, test)
+    on_own_clocks(test, 3)
 
 
 def test_version_6_is_recorded_when_the_last_member_is_upgraded(monkeypatch):
@@ -318,7 +308,7 @@ def test_version_6_is_recorded_when_the_last_member_is_upgraded(monkeypatch):
         await pause(2)
         assert f"commands of version {COMMAND_VERSION}" in a.group.versions.rejected["c"]
 
-    on(3, test)
+    on_own_clocks(test, 3)
 
 
 @pytest.mark.parametrize(("offset_ms", "shown_ms"), [(346, 0), (-346, -346), (60_000, 60_000)])

@@ -34,12 +34,15 @@ def uploads(host):
     return host.machine.statistics()["large_values"]
 
 
-def on_hosts(count, story):
+def on_hosts(story, count):
     async def scenario():
         async with VirtualCluster.local(count, **FAST) as cluster:
             await story(cluster, cluster.hosts[max(cluster.hosts)])
 
     run_scenario(scenario())
+
+
+pytestmark = pytest.mark.runner(3, run=on_hosts)
 
 
 async def nothing_is_left(cluster):
@@ -49,41 +52,34 @@ async def nothing_is_left(cluster):
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
-def test_every_call_takes_large_values(small, hosts):
-    async def story(cluster, host):
-        await use_every_call(host.kv)
-        await nothing_is_left(cluster)
-
-    on_hosts(hosts, story)
+@pytest.mark.runner(run=on_hosts, forward=["hosts"])
+async def test_every_call_takes_large_values(cluster, host, /, small, hosts):
+    await use_every_call(host.kv)
+    await nothing_is_left(cluster)
 
 
-def test_bad_calls_upload_nothing(small):
-    async def story(_, host):
-        for call in (
-            lambda: host.kv.put("", big(1)),
-            lambda: host.kv.put("k", big(1), ttl=-1),
-            lambda: host.kv.put("k", big(1), request_id=""),
-            lambda: host.kv.put("k", bytes(limits.LARGE_VALUE_BYTES_MAX)),
-            lambda: host.kv.txn(Then(quorate.put("k", big(1)), quorate.put("", 1))),
-        ):
-            with pytest.raises(quorate.UsageError):
-                await call()
-        assert not uploads(host)
-
-    on_hosts(1, story)
+@pytest.mark.runner(1, run=on_hosts)
+async def test_bad_calls_upload_nothing(_, host, /, small):
+    for call in (
+        lambda: host.kv.put("", big(1)),
+        lambda: host.kv.put("k", big(1), ttl=-1),
+        lambda: host.kv.put("k", big(1), request_id=""),
+        lambda: host.kv.put("k", bytes(limits.LARGE_VALUE_BYTES_MAX)),
+        lambda: host.kv.txn(Then(quorate.put("k", big(1)), quorate.put("", 1))),
+    ):
+        with pytest.raises(quorate.UsageError):
+            await call()
+    assert not uploads(host)
 
 
-def test_a_repeated_request_is_applied_once_and_expiry_releases(small):
-    async def story(cluster, host):
-        first = await host.kv.put("k", big(1), ttl=3, request_id="r")
-        assert await cluster.hosts["a"].kv.put("k", big(1), ttl=3, request_id="r") == first
-        assert (await host.kv.get_record("k")).version == 1
-        lease = await host.leases.grant(5)
-        await host.kv.put("leased", big(2), lease=lease)
-        await lease.revoke()
-        await nothing_is_left(cluster)
-
-    on_hosts(3, story)
+async def test_a_repeated_request_is_applied_once_and_expiry_releases(cluster, host, /, small):
+    first = await host.kv.put("k", big(1), ttl=3, request_id="r")
+    assert await cluster.hosts["a"].kv.put("k", big(1), ttl=3, request_id="r") == first
+    assert (await host.kv.get_record("k")).version == 1
+    lease = await host.leases.grant(5)
+    await host.kv.put("leased", big(2), lease=lease)
+    await lease.revoke()
+    await nothing_is_left(cluster)
 
 
 def test_reads_are_limited_by_the_real_size(small, monkeypatch):
@@ -98,26 +94,26 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
         with pytest.raises(quorate.LimitExceeded, match="fewer keys"):
             await host.kv.get_many([*"abc"])
 
-    on_hosts(1, story)
+    on_hosts(story, 1)
 
 
-def test_a_slow_reader_reads_again_and_a_slow_watcher_is_notified(small, monkeypatch):
-    async def story(_, host):
-        watch, load = host.kv.watch("k"), large_values.LargeValueTransfer.load
-        await host.kv.put("k", big(1))
+@pytest.mark.runner(1, run=on_hosts)
+async def test_a_slow_reader_reads_again_and_a_slow_watcher_is_notified(
+    _, host, /, small, monkeypatch
+):
+    watch, load = host.kv.watch("k"), large_values.LargeValueTransfer.load
+    await host.kv.put("k", big(1))
 
-        async def late(self, data, timeout=None):
-            monkeypatch.setattr(large_values.LargeValueTransfer, "load", load)
-            await host.kv.put("k", big(2))
-            await pause(10)
-            return await load(self, data, timeout)
+    async def late(self, data, timeout=None):
+        monkeypatch.setattr(large_values.LargeValueTransfer, "load", load)
+        await host.kv.put("k", big(2))
+        await pause(10)
+        return await load(self, data, timeout)
 
-        monkeypatch.setattr(large_values.LargeValueTransfer, "load", late)
-        assert await host.kv.get("k") == big(2)
-        assert "overwritten or deleted" in str((await anext(watch)).value)
-        assert (await anext(watch)).value == big(2)
-
-    on_hosts(1, story)
+    monkeypatch.setattr(large_values.LargeValueTransfer, "load", late)
+    assert await host.kv.get("k") == big(2)
+    assert "overwritten or deleted" in str((await anext(watch)).value)
+    assert (await anext(watch)).value == big(2)
 
 
 def test_large_values_are_refused_with_an_older_member(small, monkeypatch):
@@ -131,7 +127,7 @@ def test_large_values_are_refused_with_an_older_member(small, monkeypatch):
         upgrade()
         await host.kv.put("k", big(1))
 
-    on_hosts(3, story)
+    on_hosts(story, 3)
 
 
 def interrupted_upload(fault, hosts):
@@ -157,7 +153,7 @@ def interrupted_upload(fault, hosts):
         await back.kv.delete("k")
         await nothing_is_left(cluster)
 
-    on_hosts(hosts, story)
+    on_hosts(story, hosts)
 
 
 @pytest.mark.parametrize(("fault", "hosts"), [("leader", 3), ("writer", 3), ("leader", 5)])
@@ -189,28 +185,25 @@ def test_a_leader_that_is_cut_off_during_its_upload_catches_up_by_snapshot(small
         await leader.kv.delete("k")
         await nothing_is_left(cluster)
 
-    on_hosts(3, story)
+    on_hosts(story, 3)
 
 
-def test_a_host_with_a_full_disk_writes_large_values_and_catches_up(small):
-    async def story(cluster, _):
-        leader = await cluster.leader()
-        host = next(host for host in cluster.hosts.values() if host is not leader)
-        await host.kv.put("k", big(1))
-        disk = cluster.world.machines[host.id].disk.model
-        disk.full = True
-        await leader.kv.put("k", big(2))
-        await pause(1)
-        await host.kv.put("k", big(3))
-        assert await leader.kv.get("k") == big(3)
-        assert await host.kv.get("k", level="local") in (big(1), big(2), big(3))
-        disk.full = False
-        await pause(10)
-        assert await host.kv.get("k") == big(3)
-        await host.kv.delete("k")
-        await nothing_is_left(cluster)
-
-    on_hosts(3, story)
+async def test_a_host_with_a_full_disk_writes_large_values_and_catches_up(cluster, _, /, small):
+    leader = await cluster.leader()
+    host = next(host for host in cluster.hosts.values() if host is not leader)
+    await host.kv.put("k", big(1))
+    disk = cluster.world.machines[host.id].disk.model
+    disk.full = True
+    await leader.kv.put("k", big(2))
+    await pause(1)
+    await host.kv.put("k", big(3))
+    assert await leader.kv.get("k") == big(3)
+    assert await host.kv.get("k", level="local") in (big(1), big(2), big(3))
+    disk.full = False
+    await pause(10)
+    assert await host.kv.get("k") == big(3)
+    await host.kv.delete("k")
+    await nothing_is_left(cluster)
 
 
 def test_uploads_that_never_expire_are_found(small, monkeypatch):
@@ -220,19 +213,16 @@ def test_uploads_that_never_expire_are_found(small, monkeypatch):
         interrupted_upload("writer", 3)
 
 
-def test_32_mib_cause_no_election_and_let_other_writes_pass():
-    async def story(cluster, _):
-        leader = await cluster.leader()
-        host = next(host for host in cluster.hosts.values() if host is not leader)
-        term, value, waits = leader.group.term, big(1, 32 << 20), []
-        writing, clock = asyncio.ensure_future(host.kv.put("k", value)), host.group.clock
-        while not writing.done():
-            began = clock.monotonic()
-            await host.kv.put("other", 1)
-            waits.append(clock.monotonic() - began)
-        await writing
-        assert await leader.kv.get("k") == value
-        assert {host.group.term for host in cluster.hosts.values()} == {term}
-        assert max(waits) < sum(waits) / 10
-
-    on_hosts(3, story)
+async def test_32_mib_cause_no_election_and_let_other_writes_pass(cluster, _, /):
+    leader = await cluster.leader()
+    host = next(host for host in cluster.hosts.values() if host is not leader)
+    term, value, waits = leader.group.term, big(1, 32 << 20), []
+    writing, clock = asyncio.ensure_future(host.kv.put("k", value)), host.group.clock
+    while not writing.done():
+        began = clock.monotonic()
+        await host.kv.put("other", 1)
+        waits.append(clock.monotonic() - began)
+    await writing
+    assert await leader.kv.get("k") == value
+    assert {host.group.term for host in cluster.hosts.values()} == {term}
+    assert max(waits) < sum(waits) / 10

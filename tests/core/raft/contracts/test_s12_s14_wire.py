@@ -160,34 +160,31 @@ def _no_descriptors_left(port: int) -> Iterator[None]:
             connection.close()
 
 
-def test_s12_ours_refuses_strangers_unchanged_and_serves_its_peer() -> None:
+@pytest.mark.runner(run=asyncio.run)
+async def test_s12_ours_refuses_strangers_unchanged_and_serves_its_peer() -> None:
     sys.__dict__.pop("contract_s12", None)
-
-    async def scenario() -> None:
-        async with cluster(make("a"), make("b")) as (a, b):
-            assert a.address is not None
-            host, port = a.address.rsplit(":", 1)
-            for name, data in HOSTILE.items():
-                reader, writer = await asyncio.open_connection(host, int(port))
-                writer.write(data)
-                with suppress(ConnectionError):  # the rest of what we sent is answered by a reset
-                    rest = await asyncio.wait_for(reader.read(), 4)
-                    assert len(rest) < 4096, name
-                writer.close()
-            assert "contract_s12" not in sys.__dict__
-            assert a.heard.messages == []
-            with _no_descriptors_left(int(port)):
-                await asyncio.sleep(0.05)  # tidy-ok: real descriptors and a real loop
-            reader, writer = await asyncio.wait_for(asyncio.open_connection(host, int(port)), 4)
-            writer.write(b"\0\0\0\0")
-            await asyncio.wait_for(reader.read(), 4)  # it is taken again, and refused
+    async with cluster(make("a"), make("b")) as (a, b):
+        assert a.address is not None
+        host, port = a.address.rsplit(":", 1)
+        for name, data in HOSTILE.items():
+            reader, writer = await asyncio.open_connection(host, int(port))
+            writer.write(data)
+            with suppress(ConnectionError):  # the rest of what we sent is answered by a reset
+                rest = await asyncio.wait_for(reader.read(), 4)
+                assert len(rest) < 4096, name
             writer.close()
-            await connected(a, b)
-            b.send("a", {"type": "hello"})
-            await until(lambda: a.heard.messages, "a hears b after all that")
-            assert a.heard.messages == [("b", {"type": "hello"})]
-
-    asyncio.run(scenario())
+        assert "contract_s12" not in sys.__dict__
+        assert a.heard.messages == []
+        with _no_descriptors_left(int(port)):
+            await asyncio.sleep(0.05)  # tidy-ok: real descriptors and a real loop
+        reader, writer = await asyncio.wait_for(asyncio.open_connection(host, int(port)), 4)
+        writer.write(b"\0\0\0\0")
+        await asyncio.wait_for(reader.read(), 4)  # it is taken again, and refused
+        writer.close()
+        await connected(a, b)
+        b.send("a", {"type": "hello"})
+        await until(lambda: a.heard.messages, "a hears b after all that")
+        assert a.heard.messages == [("b", {"type": "hello"})]
 
 
 def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
@@ -277,12 +274,10 @@ def test_s14_base_leaves_bytes_lying_until_the_next_send() -> None:
     assert not got and left > MIB, "the socket was free, yet nothing was written"
 
 
-def test_s14_ours_writes_on_without_being_asked() -> None:
-    async def scenario() -> float:
-        async with cluster(make("a"), make("b")) as (a, b):
-            began = time.monotonic()
-            b.send("a", {"type": "big", "data": os.urandom(4 * MIB)}, lane=Lane.BULK)
-            await until(lambda: a.heard.messages, "4 MiB arrive")
-            return time.monotonic() - began
-
-    assert asyncio.run(scenario()) < 4
+@pytest.mark.runner(run=asyncio.run)
+async def test_s14_ours_writes_on_without_being_asked() -> None:
+    async with cluster(make("a"), make("b")) as (a, b):
+        began = time.monotonic()
+        b.send("a", {"type": "big", "data": os.urandom(4 * MIB)}, lane=Lane.BULK)
+        await until(lambda: a.heard.messages, "4 MiB arrive")
+        assert time.monotonic() - began < 4

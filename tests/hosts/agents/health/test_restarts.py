@@ -20,6 +20,7 @@ from quorate.core.errors import (
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
+from tests.async_tests import run_test
 from tests.hosts.agents.reminders.fake_cluster import FakeCluster, MiniEngine, run_on_fakes
 
 log: list[tuple[Any, ...]] = []
@@ -115,25 +116,24 @@ async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /)
     assert "x" in harness.a.here and harness.a.problems == []
 
 
-def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried() -> None:
-    async def scenario(harness: FakeCluster) -> None:
-        await harness.start(Fragile)
-        Fragile.breaks = 100
+async def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried(
+    harness: FakeCluster, /
+) -> None:
+    await harness.start(Fragile)
+    Fragile.breaks = 100
+    harness.a.bring_up("x")
+    await harness.pass_time(50)
+    assert len(ups()) == 6  # and five restarts
+    record = harness.b.group.machine.agent("x")
+    assert record is not None and record.status == "failed"
+    assert "will not be restarted: ValueError: a leg came off" in harness.a.problems[0]
+    with pytest.raises(StartFailed):
         harness.a.bring_up("x")
-        await harness.pass_time(50)
-        assert len(ups()) == 6  # and five restarts
-        record = harness.b.group.machine.agent("x")
-        assert record is not None and record.status == "failed"
-        assert "will not be restarted: ValueError: a leg came off" in harness.a.problems[0]
-        with pytest.raises(StartFailed):
-            harness.a.bring_up("x")
-        Fragile.breaks = 0
-        await harness.a.parts.restarts.retry("x")
-        harness.a.bring_up("x")
-        await harness.settle()
-        assert "x" in harness.a.here and harness.a.here["x"].brought_up.done()
-
-    scenario_with_beat(scenario)
+    Fragile.breaks = 0
+    await harness.a.parts.restarts.retry("x")
+    harness.a.bring_up("x")
+    await harness.settle()
+    assert "x" in harness.a.here and harness.a.here["x"].brought_up.done()
 
 
 @pytest.mark.parametrize(
@@ -170,22 +170,21 @@ async def test_messages_wait_while_their_agent_restarts(harness: FakeCluster, /)
 # --- agents that hang -----------------------------------------------------------------------------
 
 
-def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing() -> None:
-    async def scenario(harness: FakeCluster) -> None:
-        record = await harness.start(Fragile)
-        former = harness.a.bring_up("x")
-        former.post(hang, label="hang")
-        await harness.pass_time(20)
-        assert harness.a.here["x"] is not former and not former.alive
-        bound = harness.b.group.machine.agent("x")
-        assert bound is not None and bound.epoch > record.epoch and bound.host == "a"
-        assert [epoch for _, _, epoch in ups()] == [record.epoch, bound.epoch]
-        await harness.pass_time(60)
-        assert ("hung", record.epoch) in log and harness.value("x", "late") is None
-        (problem,) = harness.a.problems
-        assert "agent 'x': unresponsive: a turn has run for" in problem
-
-    scenario_with_beat(scenario)
+async def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing(
+    harness: FakeCluster, /
+) -> None:
+    record = await harness.start(Fragile)
+    former = harness.a.bring_up("x")
+    former.post(hang, label="hang")
+    await harness.pass_time(20)
+    assert harness.a.here["x"] is not former and not former.alive
+    bound = harness.b.group.machine.agent("x")
+    assert bound is not None and bound.epoch > record.epoch and bound.host == "a"
+    assert [epoch for _, _, epoch in ups()] == [record.epoch, bound.epoch]
+    await harness.pass_time(60)
+    assert ("hung", record.epoch) in log and harness.value("x", "late") is None
+    (problem,) = harness.a.problems
+    assert "agent 'x': unresponsive: a turn has run for" in problem
 
 
 async def test_a_mailbox_that_does_not_move_is_found(harness: FakeCluster, /) -> None:
@@ -261,10 +260,10 @@ class NoLimit(Restarts):
 def test_a_restart_without_another_epoch_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", SameEpoch)
     with pytest.raises(AssertionError):
-        test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing()
+        run_test(test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing)
 
 
 def test_endless_restarts_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", NoLimit)
     with pytest.raises(AssertionError):
-        test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried()
+        run_test(test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried)

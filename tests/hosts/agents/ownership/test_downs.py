@@ -61,16 +61,15 @@ def rows(harness: OwnershipCluster, at: str = "a") -> int:
 # --- monitors of agents ---------------------------------------------------------------------------
 
 
-def test_a_death_is_heard_once_with_its_reason_and_acknowledged() -> None:
-    async def scenario(harness: OwnershipCluster) -> None:
-        await family(harness)
-        await harness.b.bindings.stop("x0", reason="worn out")
-        await harness.pass_time(5)
-        assert heard == [("a", "x0", "worn out")]
-        assert harness.value("w", "x0") == 1 and rows(harness) == 0
-        assert len(harness.ownership().downs.schedule) == 0
-
-    run_on_fakes(scenario)
+async def test_a_death_is_heard_once_with_its_reason_and_acknowledged(
+    harness: OwnershipCluster, /
+) -> None:
+    await family(harness)
+    await harness.b.bindings.stop("x0", reason="worn out")
+    await harness.pass_time(5)
+    assert heard == [("a", "x0", "worn out")]
+    assert harness.value("w", "x0") == 1 and rows(harness) == 0
+    assert len(harness.ownership().downs.schedule) == 0
 
 
 async def test_monitoring_a_dead_agent_reports_its_death_at_once(
@@ -98,22 +97,21 @@ async def test_a_down_notice_activates_a_passive_watcher(harness: OwnershipClust
     assert harness.value("w", "x0") == 1
 
 
-def test_an_undelivered_down_notice_follows_the_watcher_to_its_next_host() -> None:
-    async def scenario(harness: OwnershipCluster) -> None:
-        await family(harness)
-        harness.mini.cut("a")
-        harness.mini.lead("b")
-        await harness.b.bindings.stop("x0", reason="early")
-        await harness.settle()
-        assert heard == [] and rows(harness, "b") == 1
-        await harness.take_over("w", "c")
-        await harness.settle()
-        assert heard == [("c", "x0", "early")] and harness.value("w", "x0", "c") == 1
-        harness.mini.heal("a")
-        await harness.pass_time(5)
-        assert len(heard) == 1
-
-    run_on_fakes(scenario)
+async def test_an_undelivered_down_notice_follows_the_watcher_to_its_next_host(
+    harness: OwnershipCluster, /
+) -> None:
+    await family(harness)
+    harness.mini.cut("a")
+    harness.mini.lead("b")
+    await harness.b.bindings.stop("x0", reason="early")
+    await harness.settle()
+    assert heard == [] and rows(harness, "b") == 1
+    await harness.take_over("w", "c")
+    await harness.settle()
+    assert heard == [("c", "x0", "early")] and harness.value("w", "x0", "c") == 1
+    harness.mini.heal("a")
+    await harness.pass_time(5)
+    assert len(heard) == 1
 
 
 async def test_two_hosts_that_both_run_the_handler_leave_one_trace(
@@ -138,19 +136,16 @@ async def test_two_hosts_that_both_run_the_handler_leave_one_trace(
     assert harness.value("w", "x0", "c") == 1 and rows(harness, "c") == 0
 
 
-def test_a_handler_that_raises_hears_it_again() -> None:
-    async def scenario(harness: OwnershipCluster) -> None:
-        await family(harness)
-        failing.append("not now")
-        await harness.b.bindings.stop("x0")
-        harness.a.group.rng.random = lambda: 0.0  # no jitter
-        await harness.pass_time(2)
-        assert len(heard) == 3 and harness.value("w", "x0") is None and rows(harness) == 1
-        failing.clear()
-        await harness.pass_time(5)
-        assert len(heard) == 4 and harness.value("w", "x0") == 1 and rows(harness) == 0
-
-    run_on_fakes(scenario)
+async def test_a_handler_that_raises_hears_it_again(harness: OwnershipCluster, /) -> None:
+    await family(harness)
+    failing.append("not now")
+    await harness.b.bindings.stop("x0")
+    harness.a.group.rng.random = lambda: 0.0  # no jitter
+    await harness.pass_time(2)
+    assert len(heard) == 3 and harness.value("w", "x0") is None and rows(harness) == 1
+    failing.clear()
+    await harness.pass_time(5)
+    assert len(heard) == 4 and harness.value("w", "x0") == 1 and rows(harness) == 0
 
 
 async def test_a_failing_down_notice_becomes_a_dead_letter_and_blocks_no_other(
@@ -277,32 +272,28 @@ async def test_a_monitor_of_an_unknown_name_reports_not_found(harness: Ownership
     assert await harness.ownership().watch_exit("nobody").wait() == Exit("nobody", 0, NOT_FOUND)
 
 
-def test_a_monitor_asks_the_group_about_a_locally_unknown_agent() -> None:
-    async def scenario(harness: OwnershipCluster) -> None:
-        harness.mini.hosts["c"].cut = True
-        await harness.start(Deaf, "x", "b")
-        harness.mini.hosts["c"].cut = False  # it has applied nothing of that
-        assert not harness.lives("x", "c")
-        monitor = harness.ownership("c").watch_exit("x")
-        waiting = begin(monitor.wait())
-        await harness.settle()
-        assert not waiting.done() and monitor.life
-        await harness.a.bindings.stop("x", reason="worn out")
-        assert (await waiting).reason == "worn out"
+async def test_a_monitor_asks_the_group_about_a_locally_unknown_agent(
+    harness: OwnershipCluster, /
+) -> None:
+    harness.mini.hosts["c"].cut = True
+    await harness.start(Deaf, "x", "b")
+    harness.mini.hosts["c"].cut = False  # it has applied nothing of that
+    assert not harness.lives("x", "c")
+    monitor = harness.ownership("c").watch_exit("x")
+    waiting = begin(monitor.wait())
+    await harness.settle()
+    assert not waiting.done() and monitor.life
+    await harness.a.bindings.stop("x", reason="worn out")
+    assert (await waiting).reason == "worn out"
 
-    run_on_fakes(scenario)
 
-
-def test_a_monitor_distinguishes_incarnations_of_a_name() -> None:
-    async def scenario(harness: OwnershipCluster) -> None:
-        first = await harness.start(Deaf, "x")
-        monitor = harness.ownership("b").watch_exit("x")
-        second = await harness.start(Deaf, "x", "b", policy="replace")
-        assert await monitor.wait() == Exit("x", first.life, "replaced")
-        again = harness.ownership("b").watch_exit("x")
-        assert again.life == second.life and not again.done
-
-    run_on_fakes(scenario)
+async def test_a_monitor_distinguishes_incarnations_of_a_name(harness: OwnershipCluster, /) -> None:
+    first = await harness.start(Deaf, "x")
+    monitor = harness.ownership("b").watch_exit("x")
+    second = await harness.start(Deaf, "x", "b", policy="replace")
+    assert await monitor.wait() == Exit("x", first.life, "replaced")
+    again = harness.ownership("b").watch_exit("x")
+    assert again.life == second.life and not again.done
 
 
 async def test_entries_that_were_skipped_and_a_host_that_stops(

@@ -92,54 +92,47 @@ def with_part(**parts: Any) -> type[Ownership]:
     return Mutated
 
 
-MUTANTS: dict[str, tuple[Any, type[Ownership], Callable[[], None]]] = {
-    what: (module, with_part(**{part: fault}), scenario)
-    for what, module, part, fault, scenario in (
+MUTANTS: dict[str, tuple[type[Ownership], Callable[..., Any]]] = {
+    what: (with_part(**{part: fault}), scenario)
+    for what, part, fault, scenario in (
         (
             "down delivered twice",
-            test_downs,
             "downs",
             NeverAcknowledges,
             test_downs.test_a_death_is_heard_once_with_its_reason_and_acknowledged,
         ),
         (
             "down lost by a crash of the handler",
-            test_downs,
             "downs",
             AcknowledgesWhateverHappens,
             test_downs.test_a_handler_that_raises_hears_it_again,
         ),
         (
             "down never delivered after a failover",
-            test_downs,
             "downs",
             OnlyWhatIsNew,
             test_downs.test_an_undelivered_down_notice_follows_the_watcher_to_its_next_host,
         ),
         (
             "owner death during start ignored",
-            test_owners,
             "leases",
             OwnersLiveForEver,
             test_owners.test_an_owner_that_dies_while_the_agent_is_being_started,
         ),
         (
             "the end of a session ends nothing",
-            test_owners,
             "leases",
             KeepsTheLease,
             test_owners.test_a_session_owns_from_its_first_agent_until_it_is_closed,
         ),
         (
             "a monitor that believes its own memory",
-            test_downs,
             "monitors",
             AnswersFromMemory,
             test_downs.test_a_monitor_asks_the_group_about_a_locally_unknown_agent,
         ),
         (
             "a monitor that takes the next life for the same",
-            test_downs,
             "monitors",
             HearsOfNoReplacement,
             test_downs.test_a_monitor_distinguishes_incarnations_of_a_name,
@@ -149,12 +142,9 @@ MUTANTS: dict[str, tuple[Any, type[Ownership], Callable[[], None]]] = {
 
 
 @pytest.mark.parametrize("what", MUTANTS)
-def test_the_fault_is_found(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    module, ownership, scenario = MUTANTS[what]
+def test_the_fault_is_found(what: str) -> None:
+    ownership, scenario = MUTANTS[what]
     test_downs.heard.clear()
     test_downs.failing.clear()
-    monkeypatch.setattr(
-        module, "run_on_fakes", lambda tell: fake_cluster.run_on_fakes(tell, ownership)
-    )
     with pytest.raises(AssertionError):
-        scenario()
+        fake_cluster.run_on_fakes(scenario, ownership)

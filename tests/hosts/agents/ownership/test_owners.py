@@ -47,21 +47,20 @@ async def test_every_kind_of_owner_by_its_name_in_the_group(harness: OwnershipCl
     )
 
 
-def test_a_session_owns_from_its_first_agent_until_it_is_closed() -> None:
-    async def scenario(harness: OwnershipCluster) -> None:
-        async with session() as tab:
-            one = await harness.owned(Plain, "cart", tab)
-            two = await harness.owned(Plain, "chat", tab)
-            assert one.owners == two.owners and len(one.owners) == 1
-            await harness.pass_time(10 * OWNER_LEASE_S)
-            assert harness.lives("cart", "c") and harness.lives("chat", "c")
-        await harness.settle()
-        assert not harness.lives("cart") and not harness.lives("chat", "c")
-        with pytest.raises(OwnerDead, match="session has ended"):
-            await harness.owned(Plain, "cart", tab)
-        assert harness.ownership().statistics()["owners"]["owners"] == 0
-
-    run_on_fakes(scenario)
+async def test_a_session_owns_from_its_first_agent_until_it_is_closed(
+    harness: OwnershipCluster, /
+) -> None:
+    async with session() as tab:
+        one = await harness.owned(Plain, "cart", tab)
+        two = await harness.owned(Plain, "chat", tab)
+        assert one.owners == two.owners and len(one.owners) == 1
+        await harness.pass_time(10 * OWNER_LEASE_S)
+        assert harness.lives("cart", "c") and harness.lives("chat", "c")
+    await harness.settle()
+    assert not harness.lives("cart") and not harness.lives("chat", "c")
+    with pytest.raises(OwnerDead, match="session has ended"):
+        await harness.owned(Plain, "cart", tab)
+    assert harness.ownership().statistics()["owners"]["owners"] == 0
 
 
 async def test_closing_one_of_two_sessions_does_not_end_what_both_own(
@@ -130,27 +129,25 @@ async def test_a_task_that_has_ended_owns_nothing(harness: OwnershipCluster, /) 
     assert not harness.lives("page")
 
 
-def test_an_owner_that_dies_while_the_agent_is_being_started() -> None:
+async def test_an_owner_that_dies_while_the_agent_is_being_started(
+    harness: OwnershipCluster, /
+) -> None:
     """At each moment: the start is refused, or what was started dies. Never an orphan."""
-
-    async def scenario(harness: OwnershipCluster) -> None:
-        refused = started = 0
-        for step in range(40):
-            go = asyncio.Event()
-            task = begin(go.wait())
-            name = f"page{step}"
-            starting = begin(harness.owned(Plain, name, task), "starting")
-            harness.mini.loop.call_later(step * 0.0003, go.set)
-            (ended,) = await asyncio.gather(starting, return_exceptions=True)
-            await harness.pass_time(0.2)
-            assert not harness.lives(name), step
-            refused += isinstance(ended, OwnerDead)
-            started += not isinstance(ended, BaseException)
-        assert refused + started == 40 and refused > 5 and started > 5
-        assert harness.a.group.machine.agents_count() == 0
-        assert harness.ownership().statistics()["owners"]["owners"] == 0
-
-    run_on_fakes(scenario)
+    refused = started = 0
+    for step in range(40):
+        go = asyncio.Event()
+        task = begin(go.wait())
+        name = f"page{step}"
+        starting = begin(harness.owned(Plain, name, task), "starting")
+        harness.mini.loop.call_later(step * 0.0003, go.set)
+        (ended,) = await asyncio.gather(starting, return_exceptions=True)
+        await harness.pass_time(0.2)
+        assert not harness.lives(name), step
+        refused += isinstance(ended, OwnerDead)
+        started += not isinstance(ended, BaseException)
+    assert refused + started == 40 and refused > 5 and started > 5
+    assert harness.a.group.machine.agents_count() == 0
+    assert harness.ownership().statistics()["owners"]["owners"] == 0
 
 
 async def test_a_task_of_a_host_that_hears_nothing_still_ends_its_agents(

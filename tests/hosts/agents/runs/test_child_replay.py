@@ -7,6 +7,7 @@ import pytest
 
 import quorate
 from quorate.hosts.queues.job import Job
+from tests.async_tests import run_test
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
@@ -15,7 +16,6 @@ from tests.hosts.agents.runs.children_support import (
     family,
     note,
     replay,
-    run_scenario,
 )
 from tests.hosts.agents.runs.hosts import pause
 
@@ -50,38 +50,32 @@ async def effects(host):
 @pytest.mark.parametrize(
     "changed", ["fraud charge ship", "elsewhere ship", "ship", "charge x ship"]
 )
-def test_a_call_at_the_position_of_another_suspends_the_run(call, changed):
-    async def scenario():
-        async with family(body_of(call, "charge ship")) as (_, host, run):
-            await pause(2)
-            HERE["body"] = body_of(call, changed)
-            await replay(host, 1)
-            await pause(2)
-            assert run.status == "suspended"
-            assert "patched" in run.describe()["suspended"]
-            await run.retry()
-            await pause(2)
-            assert run.status == "suspended"
-            assert await effects(host) == ["charge", "ship"]
-
-    run_scenario(scenario())
+async def test_a_call_at_the_position_of_another_suspends_the_run(call, changed):
+    async with family(body_of(call, "charge ship")) as (_, host, run):
+        await pause(2)
+        HERE["body"] = body_of(call, changed)
+        await replay(host, 1)
+        await pause(2)
+        assert run.status == "suspended"
+        assert "patched" in run.describe()["suspended"]
+        await run.retry()
+        await pause(2)
+        assert run.status == "suspended"
+        assert await effects(host) == ["charge", "ship"]
 
 
 @pytest.mark.parametrize("call", [child, job, tell])
-def test_other_arguments_only_give_a_warning(call):
+async def test_other_arguments_only_give_a_warning(call):
     async def body(agent, worker):
         for label in (uuid.uuid4().hex, "same", "same"):
             await call(agent, "worker", label)
             await quorate.sleep(3)
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await replay(host)
-            await run
-            assert "other arguments" in str((await run.timeline())["warning"])
-            assert len(await effects(host)) == 3
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await replay(host)
+        await run
+        assert "other arguments" in str((await run.timeline())["warning"])
+        assert len(await effects(host)) == 3
 
 
 @pytest.mark.parametrize("call", [child, job])
@@ -97,22 +91,19 @@ async def test_a_call_that_moves_into_another_task_suspends_the_run(call):
         assert (run.status, await effects(host)) == ("suspended", ["charge"])
 
 
-def test_an_unfinished_child_that_moves_into_another_task_is_not_started_again():
+async def test_an_unfinished_child_that_moves_into_another_task_is_not_started_again():
     async def body(agent, worker):
         await worker.work("charge", 60)
 
     async def moved(agent, worker):
         await asyncio.gather(body(agent, worker))
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            await pause(2)
-            HERE["body"] = moved
-            await replay(host, 1)
-            await pause(90)
-            assert (run.status, await effects(host)) == ("suspended", ["charge"])
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        await pause(2)
+        HERE["body"] = moved
+        await replay(host, 1)
+        await pause(90)
+        assert (run.status, await effects(host)) == ("suspended", ["charge"])
 
 
 async def test_a_run_that_ends_with_its_replay_keeps_the_warning():
@@ -125,7 +116,7 @@ async def test_a_run_that_ends_with_its_replay_keeps_the_warning():
 
 
 @pytest.mark.parametrize("by_name", [False, True])
-def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step(by_name):
+async def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step(by_name):
     async def body(agent, worker):
         await worker.hear("plain")
         worker = (agent.agents.get("worker") if by_name else worker).options(
@@ -143,12 +134,9 @@ def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step(by_
         FAILING["end"] = 2
         return await quorate.step("charge", charge, retry=3)
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            assert await run == ["charge", "charge"]
-            assert EVENTS == ["plain", "named", "charge", "charge", "end"]
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        assert await run == ["charge", "charge"]
+        assert EVENTS == ["plain", "named", "charge", "charge", "end"]
 
 
 class Collector(quorate.Agent):
@@ -157,7 +145,7 @@ class Collector(quorate.Agent):
         return [await quorate.receive("item") for _ in range(3)]
 
 
-def test_a_body_sends_to_a_run_once():
+async def test_a_body_sends_to_a_run_once():
     async def body(agent, worker):
         await quorate.receive("go")
         started = HERE["runs"].get("collect")
@@ -166,20 +154,17 @@ def test_a_body_sends_to_a_run_once():
             await quorate.sleep(2)
         return await started
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            host.agents.register(Collector)
-            collector = host.agents.get(Collector, "collector")
-            await host.runs.start(collector.collect(), request_id="collect")
-            await run.send("go")
-            await replay(host, 4)
-            assert await run == ["same", "same", "last"]
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        host.agents.register(Collector)
+        collector = host.agents.get(Collector, "collector")
+        await host.runs.start(collector.collect(), request_id="collect")
+        await run.send("go")
+        await replay(host, 4)
+        assert await run == ["same", "same", "last"]
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_the_result_of_a_job_outlasts_its_queue(fails):
+async def test_the_result_of_a_job_outlasts_its_queue(fails):
     async def body(agent, worker):
         queue = agent.agents.queue("work", ttl=5, retry=1)
         jobs = [await queue.put("a", delivery="exactly_once")]
@@ -188,23 +173,20 @@ def test_the_result_of_a_job_outlasts_its_queue(fails):
         await quorate.receive("go")
         return [type(one).__name__ if isinstance(one, Exception) else one for one in results]
 
-    async def scenario():
-        async with family(body) as (_, host, run):
-            FAILING["a"] = int(fails)
-            working = asyncio.create_task(host.queue("work").work(note))
-            await pause(3)
-            await host.queue("work").purge(status="")
-            await replay(host)
-            await run.send("go")
-            assert await run == ["JobFailed" if fails else "a", "b"]
-            working.cancel()
-
-    run_scenario(scenario())
+    async with family(body) as (_, host, run):
+        FAILING["a"] = int(fails)
+        working = asyncio.create_task(host.queue("work").work(note))
+        await pause(3)
+        await host.queue("work").purge(status="")
+        await replay(host)
+        await run.send("go")
+        assert await run == ["JobFailed" if fails else "a", "b"]
+        working.cancel()
 
 
 @pytest.mark.parametrize("by_body", [False, True])
 @pytest.mark.parametrize("detached", [False, True])
-def test_a_step_that_is_given_up_cancels_the_child_that_it_awaits(by_body, detached):
+async def test_a_step_that_is_given_up_cancels_the_child_that_it_awaits(by_body, detached):
     async def body(agent, worker):
         async def wait(label):
             return await worker.options(detached=detached).work(label, 10)
@@ -216,14 +198,11 @@ def test_a_step_that_is_given_up_cancels_the_child_that_it_awaits(by_body, detac
 
         await asyncio.gather(give_up(), quorate.step("other", wait, "other"))
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await run
-            await pause(2)
-            assert ("slow" in EVENTS, "undo begin slow" in EVENTS) == (detached, not detached)
-            assert "other" in EVENTS
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await run
+        await pause(2)
+        assert ("slow" in EVENTS, "undo begin slow" in EVENTS) == (detached, not detached)
+        assert "other" in EVENTS
 
 
 # --- injected bugs --------------------------------------------------------------------------------
@@ -249,23 +228,43 @@ OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
 @pytest.mark.parametrize(
     ("target", "bug", "check"),
     [
-        ("call_scopes._recipient", lambda _: "", lambda: SUSPENDS(job, "elsewhere ship")),
-        ("call_scopes.BodyScope._check_changed", nothing, lambda: SUSPENDS(tell, "ship")),
-        ("call_scopes.BodyScope._suspend", nothing, lambda: SUSPENDS(child, "fraud charge ship")),
+        (
+            "call_scopes._recipient",
+            lambda _: "",
+            lambda: run_test(SUSPENDS, call=job, changed="elsewhere ship"),
+        ),
+        (
+            "call_scopes.BodyScope._check_changed",
+            nothing,
+            lambda: run_test(SUSPENDS, call=tell, changed="ship"),
+        ),
+        (
+            "call_scopes.BodyScope._suspend",
+            nothing,
+            lambda: run_test(SUSPENDS, call=child, changed="fraud charge ship"),
+        ),
         (
             "call_scopes.BodyScope._check_position",
             lambda *_, is_child: None,
             test_an_unfinished_child_that_moves_into_another_task_is_not_started_again,
         ),
-        ("replay.body.Body.warn_of_arguments", nothing, lambda: WARNS(child)),
-        ("proxy_interceptor.check_unrecorded", nothing, lambda: ASKS_ONCE(False)),
-        ("call_scopes.StepScope.request_id", lambda *_: uuid.uuid4().hex, lambda: ASKS_ONCE(False)),
+        ("replay.body.Body.warn_of_arguments", nothing, lambda: run_test(WARNS, call=child)),
+        ("proxy_interceptor.check_unrecorded", nothing, lambda: run_test(ASKS_ONCE, by_name=False)),
+        (
+            "call_scopes.StepScope.request_id",
+            lambda *_: uuid.uuid4().hex,
+            lambda: run_test(ASKS_ONCE, by_name=False),
+        ),
         ("run.current_scope", nothing, test_a_body_sends_to_a_run_once),
-        ("call_scopes.BodyScope.job_result", unrecorded, lambda: OUTLASTS(False)),
-        ("children.Children.cancel_awaited", nothing, lambda: CANCELS(False, False)),
+        ("call_scopes.BodyScope.job_result", unrecorded, lambda: run_test(OUTLASTS, fails=False)),
+        (
+            "children.Children.cancel_awaited",
+            nothing,
+            lambda: run_test(CANCELS, by_body=False, detached=False),
+        ),
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, check):
     monkeypatch.setattr(f"quorate.hosts.agents.runs.{target}", bug)
     with pytest.raises((AssertionError, pytest.fail.Exception, quorate.QuorateError)):
-        check()
+        run_test(check)

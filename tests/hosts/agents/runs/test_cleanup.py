@@ -23,26 +23,22 @@ def expired_ms(host):
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_one_round_deletes_all_expired_runs_in_few_commands(monkeypatch, hosts):
+async def test_one_round_deletes_all_expired_runs_in_few_commands(monkeypatch, hosts):
     proposed, propose = [], retention.RunCollector._propose
     monkeypatch.setattr(
         retention.RunCollector, "_propose", lambda *args: proposed.append(1) or propose(*args)
     )
-
-    async def scenario():
-        async with running(hosts=hosts) as cluster:
-            host = await cluster.leader()
-            sizes = {f"r{n}": 0 for n in range(1000)} | {f"s{n}": n for n in (1, 97, 98, 99, 900)}
-            await commit(host, (w for id_, n in sizes.items() for w in parts_of(id_, n)))
-            await commit(host, parts_of("r", 3))
-            await commit(host, [writes_of("r", "done", expired_ms(host) + 60_000, indexed=True)])
-            at_ms = expired_ms(host)
-            await commit(host, (writes_of(id_, "done", at_ms, indexed=True) for id_ in sizes))
-            await pause(ROUND_S + 1)
-            assert owners(host) == {"r"} and len(host.machine.kv_range(ns=retention.ENDED)) == 1
-            assert len(proposed) < 50
-
-    run_scenario(scenario())
+    async with running(hosts=hosts) as cluster:
+        host = await cluster.leader()
+        sizes = {f"r{n}": 0 for n in range(1000)} | {f"s{n}": n for n in (1, 97, 98, 99, 900)}
+        await commit(host, (w for id_, n in sizes.items() for w in parts_of(id_, n)))
+        await commit(host, parts_of("r", 3))
+        await commit(host, [writes_of("r", "done", expired_ms(host) + 60_000, indexed=True)])
+        at_ms = expired_ms(host)
+        await commit(host, (writes_of(id_, "done", at_ms, indexed=True) for id_ in sizes))
+        await pause(ROUND_S + 1)
+        assert owners(host) == {"r"} and len(host.machine.kv_range(ns=retention.ENDED)) == 1
+        assert len(proposed) < 50
 
 
 async def retry_while_it_is_deleted(monkeypatch):

@@ -35,7 +35,8 @@ async def test_a_step_that_finishes_in_spite_of_its_cancellation_is_undone(stage
 
 
 @pytest.mark.parametrize(("hosts", "after_s"), [(1, 0.5), (3, 0.5), (5, 3), (1, 60)])
-def test_a_cancelled_run_cleans_up_and_is_undone(hosts, after_s):
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_a_cancelled_run_cleans_up_and_is_undone(stage, /, hosts, after_s):
     async def body(agent):
         await step("charge", undo=take_back)
         try:
@@ -47,15 +48,12 @@ def test_a_cancelled_run_cleans_up_and_is_undone(hosts, after_s):
             await step("after the clean-up")
         return "ignored"
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=after_s)
-        await stage.run.cancel()
-        await pause(2)
-        await stage.replay()
-        assert await ending(stage.run) == ("cancelled", "run 'r' was cancelled")
-        assert (EFFECTS, await stage.agent.reserved()) == (["charge", "clean", "undo charge"], 0)
-
-    play(scenario, hosts)
+    await stage.start(body, wait_s=after_s)
+    await stage.run.cancel()
+    await pause(2)
+    await stage.replay()
+    assert await ending(stage.run) == ("cancelled", "run 'r' was cancelled")
+    assert (EFFECTS, await stage.agent.reserved()) == (["charge", "clean", "undo charge"], 0)
 
 
 @pytest.mark.parametrize("how", ["hangs", "swallows"])

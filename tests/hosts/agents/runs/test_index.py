@@ -154,33 +154,29 @@ async def test_real_runs_are_listed_as_they_fail_and_are_retried():
         assert [run.id for run in await other.runs.list()] == ["a", "b", "c"]
 
 
-def test_the_index_is_rebuilt_after_a_snapshot(monkeypatch):
+async def test_the_index_is_rebuilt_after_a_snapshot(monkeypatch):
     installed, stop = [], RunIndex.stop
     monkeypatch.setattr(RunIndex, "stop", lambda self: installed.append(self) or stop(self))
-
-    async def scenario():
-        async with running() as cluster:
-            leader = await cluster.leader()
-            behind = next(host for host in cluster.hosts.values() if host is not leader)
-            now_ms = leader.group.time.now_ms()
-            await commit(leader, [writes_of("old", "failed", now_ms)])
-            assert (await behind.runs.count())["failed"] == 1
-            network = cluster.world.network
-            for link in network.of(behind.id):
-                network.block(link, 0)
-            await commit(leader, [writes_of("old", "done", now_ms)])
-            for number in range(100):
-                await commit(leader, [writes_of(f"r{number}", "done", now_ms)])
-            for host in cluster.hosts.values():
-                host.runtime.driver.compact(0)
-            await pause(10)
-            network.heal()
-            await pause(5)
-            counts = await behind.runs.count()
-            assert (counts["failed"], counts["done"]) == (0, 101)
-            assert installed == [behind.runtime.agents.parts.run_index]
-
-    run_scenario(scenario())
+    async with running() as cluster:
+        leader = await cluster.leader()
+        behind = next(host for host in cluster.hosts.values() if host is not leader)
+        now_ms = leader.group.time.now_ms()
+        await commit(leader, [writes_of("old", "failed", now_ms)])
+        assert (await behind.runs.count())["failed"] == 1
+        network = cluster.world.network
+        for link in network.of(behind.id):
+            network.block(link, 0)
+        await commit(leader, [writes_of("old", "done", now_ms)])
+        for number in range(100):
+            await commit(leader, [writes_of(f"r{number}", "done", now_ms)])
+        for host in cluster.hosts.values():
+            host.runtime.driver.compact(0)
+        await pause(10)
+        network.heal()
+        await pause(5)
+        counts = await behind.runs.count()
+        assert (counts["failed"], counts["done"]) == (0, 101)
+        assert installed == [behind.runtime.agents.parts.run_index]
 
 
 async def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch):

@@ -237,29 +237,26 @@ async def test_a_stale_admission_changes_nothing():
             )
 
 
-def test_invalid_keys_and_limits_are_refused(monkeypatch):
-    async def scenario():
-        async with tenants(1) as cluster:
-            host = cluster.hosts["a"]
-            tenant = host.agents.get(Tenant, "a")
-            for options, message in [
-                ({"key": "k"}, "none is declared"),
-                ({"key_limit": 1}, "needs key="),
-                *(({"key": key, "key_limit": 1}, "key=") for key in ("", "a*", "x" * 129, 7)),
-                *(({"key": "k", "key_limit": bad}, "key_limit=") for bad in (0, True, 1.5, 10**7)),
-            ]:
-                with pytest.raises(quorate.UsageError, match=message):
-                    await host.runs.start(tenant.hold("k"), **options)
-            longest = {"key": "é" * 64, "request_id": "r" * 160}
-            assert await (await host.runs.start(tenant.work("k"), **longest)) == "k"
+async def test_invalid_keys_and_limits_are_refused(monkeypatch):
+    async with tenants(1) as cluster:
+        host = cluster.hosts["a"]
+        tenant = host.agents.get(Tenant, "a")
+        for options, message in [
+            ({"key": "k"}, "none is declared"),
+            ({"key_limit": 1}, "needs key="),
+            *(({"key": key, "key_limit": 1}, "key=") for key in ("", "a*", "x" * 129, 7)),
+            *(({"key": "k", "key_limit": bad}, "key_limit=") for bad in (0, True, 1.5, 10**7)),
+        ]:
+            with pytest.raises(quorate.UsageError, match=message):
+                await host.runs.start(tenant.hold("k"), **options)
+        longest = {"key": "é" * 64, "request_id": "r" * 160}
+        assert await (await host.runs.start(tenant.work("k"), **longest)) == "k"
 
-            async def no_cluster_time(_):
-                return None
+        async def no_cluster_time(_):
+            return None
 
-            monkeypatch.setattr(host.group, "read_time_ms", no_cluster_time)
-            with pytest.raises(quorate.NotCommitted, match="upgrade"):
-                await host.runs.start(tenant.work("k"), key="k", timeout=1)
-
-    run_scenario(scenario())
+        monkeypatch.setattr(host.group, "read_time_ms", no_cluster_time)
+        with pytest.raises(quorate.NotCommitted, match="upgrade"):
+            await host.runs.start(tenant.work("k"), key="k", timeout=1)
     with pytest.raises(quorate.UsageError, match="key_limit="):
         quorate.durable(key_limit=0)

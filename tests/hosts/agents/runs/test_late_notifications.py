@@ -4,10 +4,9 @@ import asyncio
 
 import quorate
 from tests.hosts.agents.runs.hosts import one_on_b, pause, set_clocks
-from tests.scenarios import run_scenario
 
 
-def test_the_former_host_of_an_agent_begins_no_step_and_passes_no_fence():
+async def test_the_former_host_of_an_agent_begins_no_step_and_passes_no_fence():
     fences, begun, go = [], [], asyncio.Event()
 
     class Walker(quorate.Agent):
@@ -17,22 +16,19 @@ def test_the_former_host_of_an_agent_begins_no_step_and_passes_no_fence():
             await go.wait()
             await quorate.step("one", begun.append, self.fence.token)
 
-    async def scenario():
-        async with one_on_b(Walker) as (cluster, walker):
-            a, b = cluster.hosts["a"], cluster.hosts["b"]
-            run = await a.runs.start(walker.walk())
-            await pause(1)
-            cluster.world.machines["b"].disk.model.stalled_s = 0.4
-            move = asyncio.ensure_future(b.agents.move("one", "c"))
-            await pause(0.2)
-            assert (b.agents.look("one").host, a.agents.look("one").host) == ("b", "c")
-            assert [fence.holds for fence in fences] == [False, True]
-            go.set()
-            await move
-            await run
-            assert begun == [fences[1].token]
-
-    run_scenario(scenario())
+    async with one_on_b(Walker) as (cluster, walker):
+        a, b = cluster.hosts["a"], cluster.hosts["b"]
+        run = await a.runs.start(walker.walk())
+        await pause(1)
+        cluster.world.machines["b"].disk.model.stalled_s = 0.4
+        move = asyncio.ensure_future(b.agents.move("one", "c"))
+        await pause(0.2)
+        assert (b.agents.look("one").host, a.agents.look("one").host) == ("b", "c")
+        assert [fence.holds for fence in fences] == [False, True]
+        go.set()
+        await move
+        await run
+        assert begun == [fences[1].token]
 
 
 async def test_a_pause_between_two_tries_does_not_grow_when_the_clock_is_set_back():

@@ -15,7 +15,6 @@ from tests.hosts.agents.runs.children_support import (
     family,
     note,
     replay,
-    run_scenario,
     started_in_step,
 )
 from tests.hosts.agents.runs.hosts import pause
@@ -45,7 +44,7 @@ async def test_a_schedule_made_in_a_body_starts_its_agent():
 
 
 @pytest.mark.parametrize("sent_after_s", [0.99, 1.0, 1.01])
-def test_a_timeout_that_was_announced_by_a_tell_is_not_taken_back(sent_after_s):
+async def test_a_timeout_that_was_announced_by_a_tell_is_not_taken_back(sent_after_s):
     waits = asyncio.Event()
 
     async def body(agent, worker):
@@ -58,20 +57,17 @@ def test_a_timeout_that_was_announced_by_a_tell_is_not_taken_back(sent_after_s):
         worker.options(delivery="exactly_once").tell.hear(result)
         return result
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await waits.wait()
-            await pause(sent_after_s)
-            with suppress(quorate.Refused):
-                await run.send("result", "approved")
-            result = await run
-            await pause(3)
-            assert EVENTS[1:] == [result]
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await waits.wait()
+        await pause(sent_after_s)
+        with suppress(quorate.Refused):
+            await run.send("result", "approved")
+        result = await run
+        await pause(3)
+        assert EVENTS[1:] == [result]
 
 
-def test_a_timeout_that_has_cancelled_a_child_is_not_taken_back():
+async def test_a_timeout_that_has_cancelled_a_child_is_not_taken_back():
     waits = asyncio.Event()
 
     async def body(agent, worker):
@@ -86,15 +82,12 @@ def test_a_timeout_that_has_cancelled_a_child_is_not_taken_back():
             return "expired"
         return await child
 
-    async def scenario():
-        async with family(body) as (_, _, run):
-            await waits.wait()
-            await pause(1)
-            with suppress(quorate.Refused):
-                await run.send("go")
-            assert await run in ("expired", "x")
-
-    run_scenario(scenario())
+    async with family(body) as (_, _, run):
+        await waits.wait()
+        await pause(1)
+        with suppress(quorate.Refused):
+            await run.send("go")
+        assert await run in ("expired", "x")
 
 
 async def test_a_replay_warns_about_a_finished_child_with_other_arguments():

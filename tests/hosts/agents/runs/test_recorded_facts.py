@@ -16,6 +16,7 @@ from quorate.hosts.agents.runs.replay.arguments import checksum
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.rows import STEPS, step_key
+from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step, take_back
 
@@ -44,18 +45,16 @@ def checkout(patch, earlier_steps):
 
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("earlier_steps", [0, 1, 120])
-def test_a_step_that_has_just_started_keeps_its_branch(hosts, earlier_steps):
-    async def scenario(stage):
-        await stage.start(checkout("", earlier_steps), wait_s=0)
-        while "charge" not in EFFECTS:
-            await pause(0.001)
-        await stage.replay(checkout("new", earlier_steps))
-        await stage.run
-        assert EFFECTS[earlier_steps:] == ["charge", "charge"] and KEYS[-1] == KEYS[-2]
-        await stage.agent.body()
-        assert EFFECTS[-1] == "charge-v2"
-
-    play(scenario, hosts)
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_a_step_that_has_just_started_keeps_its_branch(stage, /, hosts, earlier_steps):
+    await stage.start(checkout("", earlier_steps), wait_s=0)
+    while "charge" not in EFFECTS:
+        await pause(0.001)
+    await stage.replay(checkout("new", earlier_steps))
+    await stage.run
+    assert EFFECTS[earlier_steps:] == ["charge", "charge"] and KEYS[-1] == KEYS[-2]
+    await stage.agent.body()
+    assert EFFECTS[-1] == "charge-v2"
 
 
 async def test_a_step_that_started_after_a_retry_keeps_its_branch(stage, /):
@@ -136,15 +135,13 @@ def approval(limit):
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("limit", LIMITS)
-def test_a_deadline_that_had_passed_has_passed_in_the_replay(hosts, limit):
-    async def scenario(stage):
-        await stage.start(approval(limit), wait_s=3)
-        await stage.run.send("bob", True)
-        await stage.replay()
-        await stage.run.send("close")
-        assert (await stage.run, EFFECTS) == ("refund", ["refund"])
-
-    play(scenario, hosts)
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_a_deadline_that_had_passed_has_passed_in_the_replay(stage, /, hosts, limit):
+    await stage.start(approval(limit), wait_s=3)
+    await stage.run.send("bob", True)
+    await stage.replay()
+    await stage.run.send("close")
+    assert (await stage.run, EFFECTS) == ("refund", ["refund"])
 
 
 @pytest.mark.parametrize("limit", LIMITS)
@@ -206,7 +203,8 @@ def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shado
 
 
 @pytest.mark.parametrize("times_s", [(0, 0), (0, 5), (5, 0), (5, -1)])
-def test_wait_for_of_a_finished_task_leaves_later_timers_their_rows(times_s):
+@pytest.mark.runner(1, run=play)
+async def test_wait_for_of_a_finished_task_leaves_later_timers_their_rows(stage, /, times_s):
     timeouts = iter(times_s)
 
     async def body(_):
@@ -217,17 +215,15 @@ def test_wait_for_of_a_finished_task_leaves_later_timers_their_rows(times_s):
         await step("second")
         await quorate.receive("close")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=5)
-        await stage.replay()
-        await stage.run.send("close")
-        await pause(1)
-        assert (stage.run.status, EFFECTS) == ("done", ["first", "second"])
-
-    play(scenario, 1)
+    await stage.start(body, wait_s=5)
+    await stage.replay()
+    await stage.run.send("close")
+    await pause(1)
+    assert (stage.run.status, EFFECTS) == ("done", ["first", "second"])
 
 
-def test_a_loop_with_a_deadline_replays_the_messages_that_it_received():
+@pytest.mark.runner(1, run=play)
+async def test_a_loop_with_a_deadline_replays_the_messages_that_it_received(stage, /):
     batches = []
 
     async def now():
@@ -243,18 +239,16 @@ def test_a_loop_with_a_deadline_replays_the_messages_that_it_received():
         await step("store")
         await quorate.receive("close")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=0.1)
-        for number in (1, 2):
-            await stage.run.send("in", number)
-        await pause(10)
-        await stage.replay()
-        assert batches == [[1, 2], [1, 2]]
-
-    play(scenario, 1)
+    await stage.start(body, wait_s=0.1)
+    for number in (1, 2):
+        await stage.run.send("in", number)
+    await pause(10)
+    await stage.replay()
+    assert batches == [[1, 2], [1, 2]]
 
 
-def test_a_wait_for_that_left_no_row_keeps_the_branch_of_a_started_step():
+@pytest.mark.runner(1, run=play)
+async def test_a_wait_for_that_left_no_row_keeps_the_branch_of_a_started_step(stage, /):
     timeouts = iter([5, -1])
 
     async def body(_):
@@ -264,13 +258,10 @@ def test_a_wait_for_that_left_no_row_keeps_the_branch_of_a_started_step():
             return await step("refund")
         return await quorate.step("ship", slow_charge, "ship")
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=1)
-        await stage.replay()
-        await stage.run
-        assert EFFECTS == ["ship", "ship"]
-
-    play(scenario, 1)
+    await stage.start(body, wait_s=1)
+    await stage.replay()
+    await stage.run
+    assert EFFECTS == ["ship", "ship"]
 
 
 def test_injected_bug_a_finished_task_sets_a_timer_only_with_time_left(monkeypatch):
@@ -279,7 +270,7 @@ def test_injected_bug_a_finished_task_sets_a_timer_only_with_time_left(monkeypat
 
     monkeypatch.setattr(Body, "recorded_timeout", ignore_is_done)
     with pytest.raises(AssertionError):
-        test_wait_for_of_a_finished_task_leaves_later_timers_their_rows((0, 0))
+        run_test(test_wait_for_of_a_finished_task_leaves_later_timers_their_rows, times_s=(0, 0))
 
 
 @pytest.mark.parametrize(
@@ -292,7 +283,7 @@ def test_injected_bug_a_finished_task_sets_a_timer_only_with_time_left(monkeypat
 def test_injected_bug_the_clock_decides_whether_a_replay_has_time_left(check, monkeypatch):
     monkeypatch.setattr(History, "had_time_left", lambda *_: None)
     with pytest.raises(AssertionError):
-        check()
+        run_test(check)
 
 
 @pytest.mark.runner(1, run=play)
@@ -401,7 +392,7 @@ class Order:
     ids=["text", "dataclass", "uuid", "nested"],
 )
 @pytest.mark.parametrize("changes", [True, False])
-def test_other_arguments_in_a_replay_cause_one_warning(wrap, changes, caplog):
+async def test_other_arguments_in_a_replay_cause_one_warning(stage, /, wrap, changes, caplog):
     numbers = itertools.count(step=changes)
 
     async def body(_):
@@ -409,16 +400,13 @@ def test_other_arguments_in_a_replay_cause_one_warning(wrap, changes, caplog):
             await quorate.step(name, lambda *_: None, wrap(uuid.UUID(int=next(numbers))), object())
         await quorate.receive("close")
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.replay()
-        await stage.replay()
-        await stage.run.send("close")
-        await stage.run
-        assert ("'reserve'" in ((await stage.run.timeline())["warning"] or "")) is changes
-        assert caplog.text.count("with other arguments") == changes
-
-    play(scenario)
+    await stage.start(body)
+    await stage.replay()
+    await stage.replay()
+    await stage.run.send("close")
+    await stage.run
+    assert ("'reserve'" in ((await stage.run.timeline())["warning"] or "")) is changes
+    assert caplog.text.count("with other arguments") == changes
 
 
 def test_the_checksum_accepts_any_arguments():

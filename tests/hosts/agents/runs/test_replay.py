@@ -20,20 +20,18 @@ async def first_of(**racers):
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("sleep", [quorate.sleep, pause])
-def test_a_deadline_that_won_wins_again(hosts, sleep):
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_a_deadline_that_won_wins_again(stage, /, hosts, sleep):
     async def body(_):
         way = await first_of(ship=quorate.receive("approved"), refund=sleep(1))
         await quorate.receive("close")
         return await step(way)
 
-    async def scenario(stage):
-        await stage.start(body)
-        await stage.run.send("approved")
-        await stage.replay()
-        await stage.run.send("close")
-        assert (await stage.run, EFFECTS) == ("refund", ["refund"])
-
-    play(scenario, hosts)
+    await stage.start(body)
+    await stage.run.send("approved")
+    await stage.replay()
+    await stage.run.send("close")
+    assert (await stage.run, EFFECTS) == ("refund", ["refund"])
 
 
 async def test_sets_of_tasks_have_the_same_order_in_each_execution(stage, /):
@@ -50,7 +48,7 @@ async def test_sets_of_tasks_have_the_same_order_in_each_execution(stage, /):
     assert len(orders) == 3 and orders[0] == orders[1] == orders[2]
 
 
-def test_a_receive_that_real_io_cancels_leaves_its_message():
+async def test_a_receive_that_real_io_cancels_leaves_its_message(stage, /):
     async def body(_):
         got = []
         while len(got) < 30:
@@ -60,14 +58,11 @@ def test_a_receive_that_real_io_cancels_leaves_its_message():
             (got if type(value) is int else cancels).append(value)
         return got
 
-    async def scenario(stage):
-        await stage.start(body, delay=2, wait_s=0)
-        for number in range(30):
-            await stage.run.send("n", number)
-        assert await stage.run == list(range(30)) and cancels
-
     cancels = []
-    play(scenario)
+    await stage.start(body, delay=2, wait_s=0)
+    for number in range(30):
+        await stage.run.send("n", number)
+    assert await stage.run == list(range(30)) and cancels
 
 
 async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /):
@@ -178,7 +173,7 @@ async def test_a_race_between_real_io_that_ends_otherwise_suspends_the_run(stage
     await pause(0.5)  # the body does not cancel the loser of its race
 
 
-def test_a_semaphore_that_runs_share_may_delay_a_replay():
+async def test_a_semaphore_that_runs_share_may_delay_a_replay(stage, /):
     async def body(_):
         async def limited(name):
             async with shared[0]:
@@ -187,16 +182,13 @@ def test_a_semaphore_that_runs_share_may_delay_a_replay():
         await asyncio.gather(*map(limited, "abcd"))
         return await quorate.receive("end")
 
-    async def scenario(stage):
-        shared.append(asyncio.Semaphore(2))
-        await stage.start(body)
-        shared[0] = asyncio.Semaphore(1)
-        await stage.replay()
-        await stage.run.send("end", 7)
-        assert (await stage.run, sorted(EFFECTS)) == (7, list("abcd"))
-
     shared = []
-    play(scenario)
+    shared.append(asyncio.Semaphore(2))
+    await stage.start(body)
+    shared[0] = asyncio.Semaphore(1)
+    await stage.replay()
+    await stage.run.send("end", 7)
+    assert (await stage.run, sorted(EFFECTS)) == (7, list("abcd"))
 
 
 def test_timers_past_their_limit_still_fire(monkeypatch):
@@ -219,7 +211,8 @@ def test_timers_past_their_limit_still_fire(monkeypatch):
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_a_run_that_was_open_at_the_upgrade_goes_on(hosts):
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_a_run_that_was_open_at_the_upgrade_goes_on(stage, /, hosts):
     async def body(_):
         pages = iter(range(8))
 
@@ -239,17 +232,14 @@ def test_a_run_that_was_open_at_the_upgrade_goes_on(hosts):
         await quorate.sleep(1)
         return [first, *await asyncio.gather(vote(None), vote(20))]
 
-    async def scenario(stage):
-        await stage.start(body, wait_s=0)
-        await stage.run.send("vote", "first")
-        await pause(15)
-        await stage.downgrade_rows()
-        await stage.replay(wait_s=12)
-        await stage.run.send("vote", "late")
-        assert await asyncio.wait_for(stage.run, 2) == ["first", "late", "none"]
-        assert len(EFFECTS) == 8
-
-    play(scenario, hosts)
+    await stage.start(body, wait_s=0)
+    await stage.run.send("vote", "first")
+    await pause(15)
+    await stage.downgrade_rows()
+    await stage.replay(wait_s=12)
+    await stage.run.send("vote", "late")
+    assert await asyncio.wait_for(stage.run, 2) == ["first", "late", "none"]
+    assert len(EFFECTS) == 8
 
 
 @pytest.mark.parametrize("why", ["released", "limit"])

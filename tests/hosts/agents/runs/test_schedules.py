@@ -8,7 +8,6 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.runs import schedules
 from tests.hosts.agents.runs.hosts import one_on_b, pause
-from tests.scenarios import run_scenario
 
 
 class Clerk(quorate.Agent):
@@ -81,50 +80,42 @@ async def test_missed_times_are_one_run_and_overlap_can_be_refused():
 
 @pytest.mark.parametrize("is_injected", [False, True], ids=["keys", "injected bug: no keys"])
 @pytest.mark.parametrize("how", ["forget", "retry", "switch and retry"])
-def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, monkeypatch):
+async def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, monkeypatch):
     if is_injected:
         monkeypatch.setattr(schedules, "KEYS_AND_PAUSES_VERSION", 1000)
     Exports.started = Exports.most = 0
     name = "n" * schedules.NAME_BYTES_MAX
-
-    async def scenario():
-        async with one_on_b(Clerk) as (cluster, clerk):
-            runs = cluster.hosts["a"].runs
-            await runs.schedule(name, clerk.export(), every=2, overlap=how == "switch and retry")
-            await pause(3)
-            await runs.schedule(name, clerk.export(), every=2, overlap=False)
-            await pause(2)
-            (failed,) = await runs.list(status="failed")
-            if how == "forget":
-                await runs.forget(name)
-                other = cluster.hosts["a"].agents.get(Clerk, "two")
-                await runs.schedule(name, other.export(), every=2, overlap=False)
-            else:
-                await failed.retry()
-            await pause(20)
-            assert Exports.started >= 4 and (failed.status == "done") is (how != "forget")
-
-    run_scenario(scenario())
+    async with one_on_b(Clerk) as (cluster, clerk):
+        runs = cluster.hosts["a"].runs
+        await runs.schedule(name, clerk.export(), every=2, overlap=how == "switch and retry")
+        await pause(3)
+        await runs.schedule(name, clerk.export(), every=2, overlap=False)
+        await pause(2)
+        (failed,) = await runs.list(status="failed")
+        if how == "forget":
+            await runs.forget(name)
+            other = cluster.hosts["a"].agents.get(Clerk, "two")
+            await runs.schedule(name, other.export(), every=2, overlap=False)
+        else:
+            await failed.retry()
+        await pause(20)
+        assert Exports.started >= 4 and (failed.status == "done") is (how != "forget")
     assert (Exports.most > 1) is is_injected
 
 
-def test_a_retry_is_refused_while_a_run_from_before_the_switch_is_open():
+async def test_a_retry_is_refused_while_a_run_from_before_the_switch_is_open():
     Exports.started = Exports.most = 0
-
-    async def scenario():
-        async with one_on_b(Clerk) as (cluster, clerk):
-            runs = cluster.hosts["a"].runs
-            await runs.schedule("export", clerk.export(), every=2)
-            await pause(5)
-            await runs.schedule("export", clerk.export(), every=2, overlap=False)
-            (failed,) = await runs.list(status="failed")
-            with pytest.raises(quorate.Refused, match="overlap=False: wait until run"):
-                await failed.retry()
-            await pause(20)
+    async with one_on_b(Clerk) as (cluster, clerk):
+        runs = cluster.hosts["a"].runs
+        await runs.schedule("export", clerk.export(), every=2)
+        await pause(5)
+        await runs.schedule("export", clerk.export(), every=2, overlap=False)
+        (failed,) = await runs.list(status="failed")
+        with pytest.raises(quorate.Refused, match="overlap=False: wait until run"):
             await failed.retry()
-            await failed
-
-    run_scenario(scenario())
+        await pause(20)
+        await failed.retry()
+        await failed
     assert Exports.most == 1
 
 

@@ -10,7 +10,7 @@ from quorate.hosts.agents.runs.rows import StepRow
 from quorate.hosts.agents.runs.step_runner import KEPT_ATTEMPTS_MAX
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.agents.runs.orders import CALLS, Orders
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST
 
 
 @pytest.fixture(autouse=True)
@@ -131,17 +131,13 @@ async def test_a_delayed_run_says_when_it_begins():
         assert (run.status, (await run.timeline())["delayed_until"]) == ("waiting", None)
 
 
-def test_rows_and_hosts_of_earlier_releases(monkeypatch):
+async def test_rows_and_hosts_of_earlier_releases(monkeypatch):
     fields = StepRow._fields.index("began_ms")
     monkeypatch.setattr(StepRow, "encode", lambda row: codec.dumps(list(row[:fields])))
     monkeypatch.setattr(timeline, "ACTIVE", "a request that no host knows")
-
-    async def scenario():
-        async with one_on_b(Orders) as (cluster, agent):
-            run = await cluster.hosts["a"].runs.start(agent.place("tea", failures=1, approve=0))
-            await pause(5)
-            found = await run.timeline()
-            assert [one[2] for one in outline(found)] == ["done", "done", "done", "waiting"]
-            assert found["host"] is found["entries"][0]["started"] is None
-
-    run_scenario(scenario())
+    async with one_on_b(Orders) as (cluster, agent):
+        run = await cluster.hosts["a"].runs.start(agent.place("tea", failures=1, approve=0))
+        await pause(5)
+        found = await run.timeline()
+        assert [one[2] for one in outline(found)] == ["done", "done", "done", "waiting"]
+        assert found["host"] is found["entries"][0]["started"] is None

@@ -46,26 +46,23 @@ def work(monkeypatch):
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_runs_that_wait_do_no_work(work, hosts):
+@pytest.mark.runner(run=play, forward=["hosts"])
+async def test_runs_that_wait_do_no_work(stage, /, work, hosts):
     waits = [
         lambda: quorate.sleep(3600),
         lambda: quorate.receive("never"),
         lambda: quorate.receive("never", timeout=3600),
         lambda: quorate.step("fail", fail, "x", retry=quorate.Retry(2, delay=600, delay_max=600)),
     ]
-
-    async def scenario(stage):
-        CODE["body"] = lambda _, number: waits[number]()
-        for number in range(len(waits)):
-            await stage.host.runs.start(stage.agent.body(number))
-        await stage.host.runs.start(stage.agent.body(0), delay=3600)
-        await pause(3)
-        work.clear()
-        await pause(20)
-        assert stage.in_memory() == len(waits)
-        assert not work
-
-    play(scenario, hosts)
+    CODE["body"] = lambda _, number: waits[number]()
+    for number in range(len(waits)):
+        await stage.host.runs.start(stage.agent.body(number))
+    await stage.host.runs.start(stage.agent.body(0), delay=3600)
+    await pause(3)
+    work.clear()
+    await pause(20)
+    assert stage.in_memory() == len(waits)
+    assert not work
 
 
 async def test_many_waits_of_one_run_are_not_all_visited_when_one_ends(stage, /, work):

@@ -93,43 +93,40 @@ async def test_a_rolled_back_turn_leaves_nothing(harness: StateCluster) -> None:
     assert harness.place("a").plane.replica.statistics()["written"] == written
 
 
-def test_there_is_no_writing_outside_of_a_turn(harness: StateCluster) -> None:
-    async def scenario() -> None:
-        agent, other = await harness.agent(), await harness.agent()
-        state = agent.state
-        with pytest.raises(UsageError, match="only in a turn"):
-            await state.put("k", 1)
-        with pytest.raises(UsageError, match="@shared"):
-            async with agent.turn(shared=True):
-                assert await state.get("k") is None
-                await state.put("k", 1)
-        with pytest.raises(UsageError, match="its own state"):
-            async with other.turn():
-                await state.put("k", 1)
-        async with agent.turn():
-            late = asyncio.get_running_loop().create_task(write_late(agent))
-            await state.put("k", 1)
-        agent_closed.set()
-        with pytest.raises(UsageError, match="turn is over"):
-            await late
-        for call in (
-            lambda: state.delete("k"),
-            lambda: state.update("k", lambda x: x),
-            lambda: state.cas("k", 1, version=0),
-            lambda: state.pn_counter("c").increment(),
-            lambda: state.events("log").append(1),
-            lambda: state.shared.put("k", 1),
-        ):
-            with pytest.raises(UsageError):
-                await call()
-
+async def test_there_is_no_writing_outside_of_a_turn(harness: StateCluster) -> None:
     agent_closed = asyncio.Event()
 
     async def write_late(agent: object) -> None:
         await agent_closed.wait()
         await agent.state.put("k", 2)  # type: ignore[attr-defined]
 
-    harness.run(scenario())
+    agent, other = await harness.agent(), await harness.agent()
+    state = agent.state
+    with pytest.raises(UsageError, match="only in a turn"):
+        await state.put("k", 1)
+    with pytest.raises(UsageError, match="@shared"):
+        async with agent.turn(shared=True):
+            assert await state.get("k") is None
+            await state.put("k", 1)
+    with pytest.raises(UsageError, match="its own state"):
+        async with other.turn():
+            await state.put("k", 1)
+    async with agent.turn():
+        late = asyncio.get_running_loop().create_task(write_late(agent))
+        await state.put("k", 1)
+    agent_closed.set()
+    with pytest.raises(UsageError, match="turn is over"):
+        await late
+    for call in (
+        lambda: state.delete("k"),
+        lambda: state.update("k", lambda x: x),
+        lambda: state.cas("k", 1, version=0),
+        lambda: state.pn_counter("c").increment(),
+        lambda: state.events("log").append(1),
+        lambda: state.shared.put("k", 1),
+    ):
+        with pytest.raises(UsageError):
+            await call()
 
 
 async def test_the_level_comes_from_the_call_the_caller_or_the_class(harness: StateCluster) -> None:
