@@ -96,7 +96,7 @@ def test_all_that_are_named_here_exist() -> None:
 
 
 @pytest.mark.parametrize("part", PARTS, ids=lambda part: part.__name__)
-def test_what_changes_something_can_be_called_again(part: type) -> None:
+def test_every_mutating_call_can_be_retried(part: type) -> None:
     for name, method in vars(part).items():
         what = f"{part.__name__}.{name}"
         if name.startswith("_") or name in READS or not inspect.iscoroutinefunction(method):

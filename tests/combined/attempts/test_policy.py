@@ -33,7 +33,7 @@ OPEN = quorate.BreakerOpen("open", retry_after=7)
         (ExceptionGroup("one is permanent", [ValueError(), quorate.UsageError()]), (2, None)),
     ],
 )
-def test_what_follows_a_second_attempt(error, expected):
+def test_the_error_decides_the_attempt_count_and_the_next_delay(error, expected):
     assert after_failure(error, 1, RETRY) == expected
 
 

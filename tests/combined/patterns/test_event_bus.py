@@ -19,7 +19,7 @@ class Registrar(quorate.Agent):
 pytestmark = pytest.mark.quorate(hosts=3, virtual=True, agents=[Worker, Registrar])
 
 
-async def test_who_subscribes_gets_what_is_published(quorate_cluster):
+async def test_subscribers_receive_published_events(quorate_cluster):
     a, b, c = quorate_cluster.hosts.values()
     subscribers = [host.topic("bus").watch("agent.lifecycle.*") for host in (b, c)]
     await a.topic("bus").publish("agent.load", 0.5)

@@ -114,7 +114,7 @@ CAUGHT: list[tuple[Mutant, Callable[..., object]]] = [
 @pytest.mark.parametrize(
     ("plant", "scenario"), CAUGHT, ids=[f"{p.__name__}-{s.__name__[5:30]}" for p, s in CAUGHT]
 )
-def test_the_scenario_notices(
+def test_an_injected_bug_fails_its_scenario(
     plant: Mutant, scenario: Callable[..., object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run_test(scenario)

@@ -22,7 +22,7 @@ MUTANTS = [
 
 
 @pytest.mark.parametrize("wrong", MUTANTS, ids=lambda wrong: wrong.__name__)
-def test_the_suite_catches(wrong: type[Crdt]) -> None:
+def test_the_crdt_suite_detects_each_injected_bug(wrong: type[Crdt]) -> None:
     """The same machine, the same number of examples for all, no shrinking."""
     with pytest.raises((LawBroken, QuorateError)) as caught:
         run_state_machine_as_test(

@@ -309,7 +309,9 @@ MUTANTS = [
 @pytest.mark.parametrize(
     ("plant", "scenario"), MUTANTS, ids=[plant.__name__ for plant, _ in MUTANTS]
 )
-def test_the_scenario_notices(plant: Any, scenario: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_injected_bug_fails_its_scenario(
+    plant: Any, scenario: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     plant(monkeypatch)
     with pytest.raises(AssertionError):
         run_test(scenario)

@@ -297,7 +297,9 @@ MUTANTS = [
 @pytest.mark.parametrize(
     ("plant", "scenario"), MUTANTS, ids=[f"{p.__name__}-{s.__name__[5:25]}" for p, s in MUTANTS]
 )
-def test_the_scenario_notices(plant: Any, scenario: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_injected_bug_fails_its_scenario(
+    plant: Any, scenario: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     plant(monkeypatch)
     with pytest.raises(AssertionError):
         run_test(scenario)

@@ -46,7 +46,7 @@ async def test_an_event_records_its_author_time_and_cause(cluster: LogHosts, /) 
     assert first.term is not None and first.index is not None
 
 
-async def test_pages_by_version(cluster: LogHosts, /) -> None:
+async def test_a_strong_log_is_read_in_pages_by_version(cluster: LogHosts, /) -> None:
     a, b, _ = cluster.open(consistency="strong")
     for number in range(1, 11):
         await a.append(number)

@@ -77,7 +77,7 @@ def compare(porcupine: Path, folder: Path, histories: Mapping[str, list[Event]])
     return Counter(ours.values())
 
 
-def test_generated_histories(porcupine: Path, tmp_path: Path) -> None:
+def test_porcupine_agrees_on_generated_histories(porcupine: Path, tmp_path: Path) -> None:
     histories = {f"{systems.draw(seed).fault}-{seed}": systems.run(seed) for seed in range(SEEDS)}
     words = compare(porcupine, tmp_path, histories)
     assert set(words) == {"held", "broken"}, words
@@ -179,7 +179,7 @@ ODD: dict[str, tuple[str, list[Event]]] = {
 }
 
 
-def test_odd_corners(porcupine: Path, tmp_path: Path) -> None:
+def test_porcupine_gives_the_known_verdicts_on_edge_cases(porcupine: Path, tmp_path: Path) -> None:
     names = {f"{at}": name for at, name in enumerate(ODD)}
     compare(porcupine, tmp_path, {at: ODD[name][1] for at, name in names.items()})
     words = decode_owner(porcupine, sorted(tmp_path.iterdir()))

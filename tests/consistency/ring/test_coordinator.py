@@ -63,7 +63,9 @@ STABLE, MOVING = Ring.of(4, "abc"), Ring.of(5, "abcd", before="abc")
         ("moving: no quorum", view(MOVING, "abcd", ready="abcd", quorum=False), None),
     ],
 )  # fmt: skip
-def test_the_table(why: str, seen: View, expected: str | None) -> None:
+def test_the_coordinator_chooses_the_expected_ring_for_each_view(
+    why: str, seen: View, expected: str | None
+) -> None:
     proposal = decide(seen, CONFIG)
     found = None if proposal is None else proposal.ring
     assert found == (None if expected is None else Ring.of(*_parts(expected))), why
@@ -206,6 +208,6 @@ def test_a_malformed_report_is_refused(plain: Any) -> None:
         HostReport.from_plain(plain)
 
 
-def test_a_report_travels() -> None:
+def test_a_host_report_survives_serialization() -> None:
     report = HostReport(3, True, False)
     assert HostReport.from_plain(report.to_plain()) == report

@@ -277,7 +277,7 @@ async def test_keys_are_listed_in_order(harness: StoreCluster) -> None:
         await store.keys(limit=0)
 
 
-async def test_changes_are_heard(harness: StoreCluster) -> None:
+async def test_on_change_reports_remote_writes_until_it_is_stopped(harness: StoreCluster) -> None:
     a, b, _ = harness.hosts
     name = harness.name()
     heard: list[tuple[str, str]] = []
@@ -318,7 +318,7 @@ async def test_a_type_is_never_changed(harness: StoreCluster) -> None:
     assert await store.pn_counter("count").value() == 1
 
 
-def test_names_are_imported() -> None:
+def test_the_store_classes_are_exported() -> None:
     for name in ("Session", "Store", "StoreReceipt", "StaleReplica", "Partitioned", "NotFound"):
         assert getattr(quorate, name)
     assert NotFound

@@ -88,7 +88,7 @@ def test_a_view_includes_the_dependencies_of_its_writers() -> None:
     assert view.saw == {1: 11, 2: 99, 7: 9}
 
 
-def test_a_view_travels() -> None:
+def test_a_view_survives_serialization_and_a_malformed_one_is_refused() -> None:
     view = view_of(state(entry(1, 40, b"a", deps={7: 3})), StrongRecord(5, b"s", 1))
     assert View.from_plain(view.to_plain()) == view
     assert View.from_plain(NOTHING.to_plain()) == NOTHING

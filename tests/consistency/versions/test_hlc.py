@@ -111,7 +111,7 @@ def test_a_lagging_clock_follows_the_wall_clock_when_peers_agree() -> None:
         (0.0, NOW_MS - 600_000, NOW_MS, False),  # ours is right, the other's is not
     ],
 )
-def test_whose_time_was_wrong(
+def test_a_peers_time_decides_whether_a_wall_clock_jump_is_followed(
     own_s: float, other_ms: int, other_wall_ms: int, followed: bool
 ) -> None:
     hand = HandClock()

@@ -96,7 +96,9 @@ def test_names_are_found_by_prefix_pattern_and_page() -> None:
         ("*a*b*", "ba", False),
     ],
 )  # fmt: skip
-def test_patterns(pattern: str, text: str, matches: bool) -> None:
+def test_the_asterisk_is_the_only_wildcard_in_a_pattern(
+    pattern: str, text: str, matches: bool
+) -> None:
     assert Pattern(pattern).matches(text) is matches
 
 

@@ -35,7 +35,9 @@ def event(kind: str, key: str, ns: str = "") -> Event:
         (WatchFilter(None, pattern="*/1"), [True, True, False]),
     ],
 )
-def test_filters(wanted: WatchFilter, matches: list[bool]) -> None:
+def test_a_watch_filter_selects_by_kind_namespace_prefix_key_and_pattern(
+    wanted: WatchFilter, matches: list[bool]
+) -> None:
     some = [
         event("kv.put", "users/1"),
         event("kv.delete", "carts/1", "n"),

@@ -119,7 +119,7 @@ async def test_calls_that_would_change_a_value_are_refused(cluster, a, b, c):
 
 
 @scenario(Teller)
-async def test_runs(cluster, a, b, c):
+async def test_runs_deliver_typed_values_unchanged(cluster, a, b, c):
     teller = await a.agents.start(Teller, "teller", hints={"host": b.id})
     for value in VALUES:
         run = await a.runs.start(teller.relay(value))
@@ -150,7 +150,7 @@ async def test_keys_stores_topics_and_queues(cluster, a, b, c):
 
 
 @scenario()
-async def test_caches(cluster, a, b, c):
+async def test_caches_deliver_typed_values_unchanged(cluster, a, b, c):
     for key, value in enumerate(VALUES):
         for host in (a, a, b):
             assert await host.cache("c").get_or_compute(str(key), partial(same, value)) == value
@@ -175,7 +175,7 @@ async def test_stages_of_a_pipeline(cluster, a, b, c):
 
 
 @pytest.mark.quorate(agents=[Teller], admin="127.0.0.1:0", timeout_s=30)
-async def test_clients_and_http(quorate_cluster):
+async def test_clients_and_http_deliver_typed_values_unchanged(quorate_cluster):
     address = quorate_cluster.hosts["a"].admin_address
 
     def without_a_loop():

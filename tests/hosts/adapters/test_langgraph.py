@@ -32,7 +32,7 @@ async def values_of(saver, config):
     return (await saver.aget(config))["channel_values"]
 
 
-async def test_conformance(host):
+async def test_the_saver_passes_the_langgraph_conformance_suite(host):
     await check_conformance(QuorateSaver(host, ttl=3600))
 
 

@@ -181,7 +181,7 @@ async def test_the_cluster_deletes_expired_entries(host: quorate.Host, /) -> Non
     assert await stored(host, "key_value") == ["c/kept"]
 
 
-async def test_bad_arguments(host: quorate.Host, /) -> None:
+async def test_invalid_session_and_store_arguments_are_refused(host: quorate.Host, /) -> None:
     assert isinstance(QuorateSession("s", host), Session)
     for make in (
         lambda: QuorateSession(7, host),

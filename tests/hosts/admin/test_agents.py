@@ -142,7 +142,7 @@ def test_only_classes_that_the_program_gave_its_host_are_started(
 
 
 @ALL
-def test_pages_and_filters(quorate_cluster: RunningCluster) -> None:
+def test_the_agent_list_is_paged_and_filtered(quorate_cluster: RunningCluster) -> None:
     async def scenario() -> None:
         async with client_of(quorate_cluster) as client:
             agents = quorate_cluster.hosts["a"].agents

@@ -40,7 +40,7 @@ async def served(count=1):
 
 
 @scenario
-async def test_what_counts_and_repeated_reports():
+async def test_releases_and_repeated_reports_use_no_extra_attempts():
     async with served() as (cluster, worker):
         host = cluster.hosts["a"]
         assert await worker(host, "take", group="g", wait_s=0.05) == NOTHING

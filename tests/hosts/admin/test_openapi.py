@@ -171,7 +171,7 @@ async def test_every_operation_answers_as_the_page_says() -> None:
 
 
 @pytest.mark.runner(run=run)
-async def test_so_do_those_about_other_members(
+async def test_membership_operations_answer_as_documented(
     host: quorate.Host, http: aiohttp.ClientSession, url: str, /
 ) -> None:
     ask = Tour(http, url)

@@ -68,7 +68,7 @@ TELLS_OF_THE_HOST = (
 
 
 @pytest.mark.runner(run=asyncio.run)
-async def test_whatever_changes_something_may_be_sent_again_to_another_host() -> None:
+async def test_a_mutating_request_can_be_resent_to_another_host() -> None:
     async with Cluster.local(2, admin="127.0.0.1:0") as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Till)

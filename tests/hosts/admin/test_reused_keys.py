@@ -89,7 +89,7 @@ async def test_every_route_with_contents_compares_them(cluster, ask, /):
 
 
 @pytest.mark.runner(1, run=with_cluster)
-async def test_what_counts_as_the_same_request(cluster, ask, /):
+async def test_a_repeated_request_may_differ_in_formatting_and_timeout(cluster, ask, /):
     first = await ask("a", "PUT", "kv/k", data='{"a": 1, "b": [2]}')
     assert await ask("a", "PUT", "kv/k?timeout=20", data='{"b":[ 2 ],"a":1}') == first
     assert (await ask("a", "PUT", "kv/other", 5))[0] == 200, "a key belongs to its path"

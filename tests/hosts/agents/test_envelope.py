@@ -47,7 +47,7 @@ plain = st.recursive(
 
 
 @given(plain)
-def test_whatever_comes_is_an_envelope_or_a_value_error(value: Any) -> None:
+def test_any_input_decodes_to_an_envelope_or_raises_value_error(value: Any) -> None:
     try:
         parts = wire.check(value)
     except ValueError:

@@ -88,7 +88,7 @@ def raised(function, *args):
     ],
     ids=lambda one: type(one).__name__,
 )
-def test_class_and_attributes(path, error, names):
+def test_a_remote_error_keeps_its_class_and_attributes(path, error, names):
     found = path(error)
     assert isinstance(found, type(error))
     for name in names.split():
@@ -160,7 +160,7 @@ def test_malformed_details_leave_an_agent_error(field, bad):
     assert error_of(parts).text == "all (1 sub-exception)"
 
 
-def test_groups():
+def test_a_relayed_exception_group_keeps_its_members():
     inner = ExceptionGroup("inner", [quorate.Timeout("late"), Frozen((1, 2))])
     found, seen = relayed(ExceptionGroup("outer", [KeyError("a"), inner])), []
     assert isinstance(found, quorate.AgentError) and found.message == "outer"

@@ -49,7 +49,9 @@ async def test_callers_on_all_hosts_notice_nothing_of_a_move(harness: AgentClust
 
 
 @pytest.mark.parametrize("strategy", ["checkpoint_restore", "state_transfer", "cold_start"])
-async def test_what_moves_with_the_agent(harness: AgentCluster, strategy: str) -> None:
+async def test_the_strategy_decides_which_state_moves_with_an_agent(
+    harness: AgentCluster, strategy: str
+) -> None:
     a, b, _ = harness.hosts
     shop_name, scribe_name = harness.name(), harness.name()
     shop = await a.agents.start(Shop, shop_name, hints={"host": "a"})

@@ -48,7 +48,7 @@ def test_injected_bug_a_fixed_increase_repeats_tokens(tmp_path, monkeypatch):
     assert tokens != sorted(set(tokens))
 
 
-def test_wrong_clocks():
+def test_revisions_increase_across_restores_with_wrong_clocks():
     restored = first_revision(100, NOW_S, NOW_S + 60)
     assert first_revision(restored, NOW_S + 120, 0.0) >= restored + revisions.MARGIN_REVISIONS
     assert first_revision(restored, NOW_S, NOW_S + 90) == (NOW_S + 90) * 10**6, "small skew"

@@ -83,7 +83,7 @@ async def test_get_many_reads_one_revision() -> None:
 
 
 @scenario
-async def test_types_and_limits() -> None:
+async def test_get_many_checks_types_and_limits_on_hosts_and_clients() -> None:
     async with connected() as (host, client):
         await host.kv.put("tea", Item("tea", 2))
         large = [f"large/{number:02}" for number in range(15)]
@@ -108,7 +108,9 @@ async def test_types_and_limits() -> None:
 
 
 @pytest.mark.runner(run=in_shell, forward=["capsys"])
-async def test_the_commands(shell: Shell, host: quorate.Host, /, capsys: Capture) -> None:
+async def test_the_cli_lists_in_reverse_and_gets_many_keys(
+    shell: Shell, host: quorate.Host, /, capsys: Capture
+) -> None:
     async def keys(*words: str) -> list[str]:
         assert await shell.run("kv", *words, "--json") == 0, shell.err
         return [record["key"] for record in json.loads(shell.out)["records"]]

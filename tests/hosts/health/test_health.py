@@ -128,7 +128,7 @@ async def test_a_host_that_waits_to_join_says_so():
         assert await seen(new) == [("no_member",)]
 
 
-def test_what_reports_tell_beside():
+def test_health_warns_of_problems_in_a_hosts_report():
     found = run_scenario(surveyed())
     usual = found.reports["b"]
     ends = {"ending": ["own"], "own_ends_at": usual["at"] + 3 * 86_400}

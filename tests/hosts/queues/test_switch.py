@@ -11,6 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.commands import JOBS_VERSION
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues import test_attempts, test_queues, test_shutdown
+from tests.hosts.queues.support import on_three_hosts
 from tests.scenarios import FAST, add_old_member
 
 
@@ -38,7 +39,7 @@ def test_the_old_transactions_isolate_a_job_that_kills_its_worker(upgrade):
 
 
 def test_new_features_say_that_they_need_the_upgrade(upgrade):
-    @test_queues.on_three_hosts
+    @on_three_hosts
     async def scenario(cluster, _):
         host = cluster.hosts["a"]
         queue = host.queue("q")

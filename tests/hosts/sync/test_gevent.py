@@ -33,7 +33,7 @@ def run(host, folder, scenario):
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_scenario(host, tmp_path, scenario):
+def test_each_program_completes_under_gevent(host, tmp_path, scenario):
     done = run(host, tmp_path, scenario)
     assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
     assert "Traceback" not in done.stderr

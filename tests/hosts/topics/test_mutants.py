@@ -50,7 +50,7 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant[2].__name__)
-def test_the_scenario_notices(plant, monkeypatch):
+def test_an_injected_bug_fails_its_scenario(plant, monkeypatch):
     monkeypatch.setattr(*plant)
     with pytest.raises((AssertionError, pytest.fail.Exception), match=r"assert|DID NOT RAISE"):
         MUTANTS[plant]()

@@ -33,7 +33,7 @@ def test_every_header_one_edit_away_is_read_as_opentelemetry_reads_it():
 
 @fuzzed
 @given(st.integers(0, 60), st.integers(0, 4), st.text(ODD), st.text(ODD), st.text(ODD) | st.text())
-def test_whatever_comes_in_can_go_out(at, cut, put, state, id_):
+def test_any_incoming_trace_headers_give_valid_outgoing_headers(at, cut, put, state, id_):
     parent = PARENT[:at] + put + PARENT[at + cut :]
     for text in (parent, PARENT):
         with quorate.traced({"TraceParent": text, "tracestate": state, "x-correlation-id": id_}):

@@ -212,7 +212,7 @@ async def test_orphans_go_by_their_policy(harness: OwnershipCluster, /) -> None:
     assert harness.lives("stays") and not harness.lives("adopted")
 
 
-async def test_bad_input(harness: OwnershipCluster, /) -> None:
+async def test_invalid_owner_arguments_are_refused(harness: OwnershipCluster, /) -> None:
     until = harness.a.now() + 5
     for bad in (0, True, 7.5, object(), "", "~a/1", proxy("~a/1"), b"x", ["mum", 7.5]):
         with pytest.raises(UsageError):
@@ -235,7 +235,7 @@ async def test_bad_input(harness: OwnershipCluster, /) -> None:
     await harness.turn("mum", owned_by_its_own_task)
 
 
-def test_reasons_in_words() -> None:
+def test_a_stop_reason_describes_the_owner_if_it_is_known() -> None:
     texts = {7: "task 'job' of host 'a' (done)"}
     assert reasons.explained("owner lease:7 ended", texts.get) == (
         "owner task 'job' of host 'a' (done) ended"

@@ -167,7 +167,7 @@ def fresh() -> None:
 
 
 @pytest.mark.parametrize("what", SCENARIOS)
-def test_the_product_holds(what: str) -> None:
+def test_each_scenario_passes_without_its_injected_bug(what: str) -> None:
     scenario, _ = SCENARIOS[what]
     run_on_fakes(scenario)
 

@@ -314,7 +314,7 @@ async def test_many_due_at_once_are_tried_some_at_a_time(harness: FakeCluster, /
     assert done == [1] * 400
 
 
-async def test_bad_input(harness: FakeCluster, /) -> None:
+async def test_invalid_reminder_arguments_are_refused(harness: FakeCluster, /) -> None:
     await harness.start(Clerk)
 
     async def wrong(agent: Any) -> None:

@@ -44,7 +44,7 @@ async def clock_of(harness: FakeCluster) -> Clock:
     return agent
 
 
-async def test_once_and_every(harness: FakeCluster, /) -> None:
+async def test_timers_fire_once_or_periodically_until_cancelled(harness: FakeCluster, /) -> None:
     clock = await clock_of(harness)
     began = harness.a.now()
     clock.timer(clock.tick, after=3)
@@ -162,7 +162,7 @@ def test_a_timer_beside_the_mailbox_is_found() -> None:
         run_on_fakes(scenario)
 
 
-async def test_bad_input(harness: FakeCluster, /) -> None:
+async def test_invalid_timer_arguments_are_refused(harness: FakeCluster, /) -> None:
     clock = await clock_of(harness)
     bad: Any
     for bad in ({}, {"after": -1}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):

@@ -27,7 +27,7 @@ def took(entry):
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
-async def test_a_failed_run(hosts):
+async def test_the_timeline_of_a_failed_run_has_its_arguments_steps_and_error(hosts):
     async with VirtualCluster.local(hosts, **FAST) as cluster:
         host = cluster.hosts["a"]
         agent = await host.agents.start(Orders, "one")
