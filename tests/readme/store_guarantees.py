@@ -38,7 +38,7 @@ LEVELS: tuple[Level, ...] = (
         (
             "consistency/store/test_api.py::test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
-            "consistency/store/test_table.py::test_the_manual_describes_each_level",
+            "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",
             "chaos/demo/test_level_record.py::test_each_broken_promise_is_found",
         ),
     ),
@@ -54,7 +54,7 @@ LEVELS: tuple[Level, ...] = (
             "consistency/store/test_sessions.py::test_a_session_outlives_its_host",
             "consistency/store/test_sessions.py::test_readers_see_the_causal_dependencies_of_a_write",
             "consistency/store/test_sessions.py::test_a_session_without_its_past_would_be_found",
-            "consistency/store/test_table.py::test_the_manual_describes_each_level",
+            "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",
         ),
     ),
     Level(
@@ -71,7 +71,7 @@ LEVELS: tuple[Level, ...] = (
             "consistency/store/test_api.py::test_bounded_reads_hold_what_was_acknowledged_before",
             "consistency/store/test_cut_off.py::test_a_severed_bound_is_refused_though_links_are_up",
             "hosts/partition/test_reports.py::test_the_report_names_what_was_changed_on_both_sides",
-            "consistency/store/test_table.py::test_the_manual_describes_each_level",
+            "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",
         ),
     ),
     Level(
@@ -83,7 +83,7 @@ LEVELS: tuple[Level, ...] = (
             "consistency/store/test_handles.py::test_counters_and_flags",
             "consistency/crdt/test_laws.py::test_every_crdt_type_satisfies_the_merge_laws",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
-            "consistency/store/test_table.py::test_the_manual_describes_each_level",
+            "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",
         ),
     ),
 )

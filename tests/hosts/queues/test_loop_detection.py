@@ -116,7 +116,7 @@ def test_a_plain_function_on_the_loop_is_logged_once(caplog):
         assert not needs_loop(lambda: event.is_set())
     (message,) = caplog.messages
     assert "logged_once.<locals>.<lambda>" in message
-    assert "test_loop_bound.py:" in message
+    assert "test_loop_detection.py:" in message
 
 
 @on_three_hosts

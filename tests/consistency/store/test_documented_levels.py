@@ -1,6 +1,6 @@
 """The table of levels on the page about partitions says what happens: each cell is tried.
 
-To bring the table up to date: `QUORATE_WRITE_PAGE=1 pytest tests/consistency/store/test_table.py`.
+To bring the table up to date: `QUORATE_WRITE_PAGE=1 pytest tests/consistency/store/test_documented_levels.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.scenarios import FAST, run_scenario
 
 PAGE = Path(__file__).parents[3] / "docs" / "partitions.md"
 BEGIN, END = (
-    "<!-- CUT: begin (made by tests/consistency/store/test_table.py) -->\n",
+    "<!-- CUT: begin (made by tests/consistency/store/test_documented_levels.py) -->\n",
     "<!-- CUT: end -->",
 )
 POLICIES = ("continue", "degraded", "pause")
