@@ -1,6 +1,7 @@
 """The table of levels on the page about partitions says what happens: each cell is tried.
 
-To bring the table up to date: `QUORATE_WRITE_PAGE=1 pytest tests/consistency/store/test_documented_levels.py`.
+To bring the table up to date: `QUORATE_WRITE_PAGE=1 pytest
+tests/consistency/store/test_documented_levels.py`.
 """
 
 from __future__ import annotations
