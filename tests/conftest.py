@@ -53,7 +53,8 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.skip(reason=f"slow: set QUORATE_SLOW_PART={part}"))
 
 
-def pytest_collection_finish():
-    # Tests that collect garbage or count objects would scan every test module each time.
+def pytest_runtest_logstart():
+    # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
+    # pile up. Freezing the survivors limits the next collection to one test's objects.
     gc.collect()
     gc.freeze()
