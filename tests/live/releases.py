@@ -2,6 +2,9 @@
 
 import subprocess
 import sys
+import tempfile
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -9,18 +12,23 @@ from quorate.chaos.process.environment import child_environment
 from tests.tidy.source import ROOT
 
 COMMAND_VERSIONS = {"78b4aa7": 3, "c28c9a2": 4, "faa06acc": 7}
+TREES = ROOT / "build" / "releases"
+"""Shared by all tests, so that each release is compiled to bytecode only once."""
 
 
-def source_tree(commit, folder):
-    """Unpack a release below `folder` and return its root. Skip the test in a shallow clone."""
-    tree = folder / commit
+def source_tree(commit):
+    """Return the root of a release, which must not be changed. Skip the test in a shallow clone."""
+    tree = TREES / commit
     if not tree.exists():
         words = ["git", "-C", ROOT, "archive", commit]
         archive = subprocess.run(words, capture_output=True, check=False)
         if archive.returncode:
             pytest.skip(f"commit {commit} is not in this clone: git fetch --unshallow brings it")
-        tree.mkdir()
-        subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+        TREES.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=TREES) as unpacked:
+            subprocess.run(["tar", "-x", "-C", unpacked], input=archive.stdout, check=True)
+            with suppress(OSError):  # another worker was faster
+                Path(unpacked).rename(tree)
     return tree
 
 

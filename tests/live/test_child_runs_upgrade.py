@@ -80,7 +80,7 @@ asyncio.run(main())
 
 
 def test_open_runs_of_faa06acc_continue(tmp_path):
-    old = run_python(source_tree("faa06acc", tmp_path), "-c", PROGRAM, tmp_path / "data", "before")
+    old = run_python(source_tree("faa06acc"), "-c", PROGRAM, tmp_path / "data", "before")
     assert old.returncode == 0, old.stderr
     new = run_python(ROOT, "-c", PROGRAM, tmp_path / "data", "after")
     assert new.returncode == 0, new.stderr

@@ -31,7 +31,7 @@ def test_an_upgraded_host_answers_for_hosts_of_an_earlier_release(commit, tmp_pa
     addresses = free_addresses(6)
     peers = dict(zip("abc", addresses[:3], strict=True))
     admins = dict(zip("abc", addresses[3:], strict=True))
-    old = source_tree(commit, tmp_path)
+    old = source_tree(commit)
 
     def start(name, tree):
         words = ["host", "--id", name, "--data", tmp_path / name, "--listen", peers[name]]

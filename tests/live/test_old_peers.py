@@ -23,9 +23,8 @@ SECRET = "a-shared-secret-for-tests"
 
 
 @pytest.fixture(scope="module")
-def trees(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("releases")
-    return {commit: source_tree(commit, folder) for commit in COMMAND_VERSIONS}
+def trees():
+    return {commit: source_tree(commit) for commit in COMMAND_VERSIONS}
 
 
 @contextmanager

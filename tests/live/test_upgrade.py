@@ -38,8 +38,8 @@ LOAD_S = 2.0
 
 
 @pytest.fixture
-def released(tmp_path: Path) -> Path:
-    tree = source_tree(RELEASED, tmp_path)
+def released() -> Path:
+    tree = source_tree(RELEASED)
     imported = run_python(tree, "-c", "import quorate.hosts.host as h; print(h.__file__)").stdout
     assert Path(imported.strip()).resolve() == tree / "hosts" / "host.py"
     return tree

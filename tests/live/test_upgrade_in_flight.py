@@ -245,7 +245,7 @@ SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make so
     ],
 )
 def test_a_rolling_upgrade_loses_no_work(tmp_path, commit, hosts, procedure):
-    released, deployment = source_tree(commit, tmp_path), Deployment(tmp_path, hosts)
+    released, deployment = source_tree(commit), Deployment(tmp_path, hosts)
     try:
         asyncio.run(upgrade(deployment, released, procedure))
     finally:
