@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import socket
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -97,6 +98,9 @@ def handler_silent(patch: pytest.MonkeyPatch) -> None:
 
 def all_is_loopback(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(address, "is_loopback", lambda host: True)
+    # Without its guard, the host must still not open a port to other machines.
+    bind = socket.socket.bind
+    patch.setattr(socket.socket, "bind", lambda self, target: bind(self, ("127.0.0.1", target[1])))
 
 
 def rest_is_lost(patch: pytest.MonkeyPatch) -> None:
