@@ -123,43 +123,39 @@ async def test_approvals_end_the_response_and_count_once(kind):
 
 
 @pytest.mark.parametrize("version", [6, 7])
-def test_a_reload_between_two_decisions(kind, version):
-    async def scenario():
-        async with served(kind, sdk_version=version) as (_, _, browser):
-            a = browser()
-            question = a.message('call pay {"cents": 1};call pay {"cents": 20}')
-            first, _ = a.approvals(await a.post(a.body(question)))
-            await a.post(a.body(question, decide=[(first, YES)]))
-            events = [event for _, event in await a.resume()]
-            old, left = (e["approvalId"] for e in events if e["type"] == "tool-approval-request")
-            answered = [(e["approvalId"], e["approved"]) for e in events if "approved" in e]
-            assert answered == ([(old, True)] if version == 7 else [])
-            body = a.body(*await a.history(), decide=[(old, NO), (left, YES)])
-            assert "receipt-20" in a.text(await a.post(body)) and sorted(PAID) == [1, 20]
-
-    if kind is Vercel:  # AG-UI's client needs only the open interrupts
-        run_scenario(scenario())
+async def test_a_reload_between_two_decisions(kind, version):
+    if kind is not Vercel:
+        pytest.skip("AG-UI's client needs only the open interrupts")
+    async with served(kind, sdk_version=version) as (_, _, browser):
+        a = browser()
+        question = a.message('call pay {"cents": 1};call pay {"cents": 20}')
+        first, _ = a.approvals(await a.post(a.body(question)))
+        await a.post(a.body(question, decide=[(first, YES)]))
+        events = [event for _, event in await a.resume()]
+        old, left = (e["approvalId"] for e in events if e["type"] == "tool-approval-request")
+        answered = [(e["approvalId"], e["approved"]) for e in events if "approved" in e]
+        assert answered == ([(old, True)] if version == 7 else [])
+        body = a.body(*await a.history(), decide=[(old, NO), (left, YES)])
+        assert "receipt-20" in a.text(await a.post(body)) and sorted(PAID) == [1, 20]
 
 
-def test_a_snapshot_keeps_the_messages_that_the_request_left_out(kind):
-    async def scenario():
-        async with served(kind) as (_, _, browser):
-            a = browser()
-            await a.post(a.body(a.message("one")))
-            question = a.message('call pay {"cents": 1}', "m2")
-            (ask,) = a.approvals(await a.post(a.body(question)))
-            for _ in ("while the answer is open", "after it has ended"):
-                frames = await a.post(a.body(question, decide=[(ask, YES)]))
-                (shown,) = (event["messages"] for _, event in frames if "messages" in event)
-                assert [one["role"] for one in shown] == ["user", "assistant"] * 2
-                assert [one["content"] for one in shown[:3]] == [
-                    "one",
-                    "re one",
-                    question["content"],
-                ]
-
-    if kind is AgUi:  # the AI SDK has no snapshots
-        run_scenario(scenario())
+async def test_a_snapshot_keeps_the_messages_that_the_request_left_out(kind):
+    if kind is not AgUi:
+        pytest.skip("the AI SDK has no snapshots")
+    async with served(kind) as (_, _, browser):
+        a = browser()
+        await a.post(a.body(a.message("one")))
+        question = a.message('call pay {"cents": 1}', "m2")
+        (ask,) = a.approvals(await a.post(a.body(question)))
+        for _ in ("while the answer is open", "after it has ended"):
+            frames = await a.post(a.body(question, decide=[(ask, YES)]))
+            (shown,) = (event["messages"] for _, event in frames if "messages" in event)
+            assert [one["role"] for one in shown] == ["user", "assistant"] * 2
+            assert [one["content"] for one in shown[:3]] == [
+                "one",
+                "re one",
+                question["content"],
+            ]
 
 
 async def test_a_call_that_never_ran_is_an_error_after_a_reload(kind):
@@ -198,21 +194,17 @@ async def test_a_queued_question_survives_a_reload(kind):
         assert a.text(await queued) == "re second"
 
 
-def test_the_browser_gets_the_arguments_that_an_approval_edited(kind):
-    async def scenario():
-        async with served(kind) as (_, _, browser):
-            a = browser()
-            question = a.message('call pay {"cents": 1}')
-            (ask,) = a.approvals(await a.post(a.body(question)))
-            frames = await a.post(
-                a.body(question, decide=[(ask, YES | {"editedArgs": {"cents": 9}})])
-            )
-            assert PAID == [9] and "receipt-9" in a.text(frames)
-            *_, shown = (event["messages"] for _, event in frames if "messages" in event)
-            assert shown[-1]["toolCalls"][0]["function"]["arguments"] == '{"cents":9}'
-
-    if kind is AgUi:  # the AI SDK cannot edit arguments
-        run_scenario(scenario())
+async def test_the_browser_gets_the_arguments_that_an_approval_edited(kind):
+    if kind is not AgUi:
+        pytest.skip("the AI SDK cannot edit arguments")
+    async with served(kind) as (_, _, browser):
+        a = browser()
+        question = a.message('call pay {"cents": 1}')
+        (ask,) = a.approvals(await a.post(a.body(question)))
+        frames = await a.post(a.body(question, decide=[(ask, YES | {"editedArgs": {"cents": 9}})]))
+        assert PAID == [9] and "receipt-9" in a.text(frames)
+        *_, shown = (event["messages"] for _, event in frames if "messages" in event)
+        assert shown[-1]["toolCalls"][0]["function"]["arguments"] == '{"cents":9}'
 
 
 async def test_a_limits_error_names_neither_the_chat_nor_the_provider(kind, caplog):
