@@ -55,13 +55,13 @@ class SnapshotMessageCommits(RaftDriver):
 
     def on_message(self, peer: str, message: Message) -> None:
         super().on_message(peer, message)
-        engine = self.engine
-        if message.get("type") == "snapshot" and engine.leader == peer and message["snapshot"]:
+        node = self.node
+        if message.get("type") == "snapshot" and node.leader == peer and message["snapshot"]:
             described = Snapshot.from_wire(message["snapshot"])
-            index = min(described.index, engine.journal.last_index)
-            if index > engine.commit_index:
-                engine.commit_index = index
-                engine.journal.setRaftCommitIndex(index)
+            index = min(described.index, node.journal.last_index)
+            if index > node.commit_index:
+                node.commit_index = index
+                node.journal.setRaftCommitIndex(index)
 
 
 class TruncatesWithoutConflict(Follower):
@@ -103,8 +103,8 @@ class AsksNobody(RaftDriver):
     """S11: a host that considers itself leader answers reads without confirming a quorum."""
 
     def read_index(self, done: OnReadPoint) -> None:
-        if self.engine.is_leader:
-            done(self.engine.applied_index, None)
+        if self.node.is_leader:
+            done(self.node.applied_index, None)
         else:
             super().read_index(done)
 
@@ -176,7 +176,7 @@ class FailedSnapshotsCount(RaftDriver):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self.receiver = AcknowledgesFailedSnapshots(
-            self.engine, self.state, self._net.send, self._install
+            self.node, self.state, self._net.send, self._install
         )
 
 
@@ -187,9 +187,9 @@ class FloodsWhileExporting(SnapshotSender):
 
     def pump(self, now: float) -> None:
         super().pump(now)
-        waiting = self._engine.leadership.wants_snapshot()
+        waiting = self._node.leadership.wants_snapshot()
         for peer in waiting:
-            self._send(peer, {"type": "vote_reply", "term": self._engine.term, "ok": False})
+            self._send(peer, {"type": "vote_reply", "term": self._node.term, "ok": False})
         if waiting:
             self.driver.wake()
 
@@ -201,7 +201,7 @@ class Floods(RaftDriver):
         super().__init__(**options)
         net = self._net
         sender = FloodsWhileExporting(
-            self.engine, self.state, lambda peer, message: net.send(peer, message, bulk=True)
+            self.node, self.state, lambda peer, message: net.send(peer, message, bulk=True)
         )
         sender.driver = self
         self.sender = sender
@@ -229,7 +229,7 @@ class ReadsWhatIsHere(RaftDriver):
     """Every host answers reads from what it has applied."""
 
     def read_index(self, done: OnReadPoint) -> None:
-        done(self.engine.applied_index, None)
+        done(self.node.applied_index, None)
 
 
 class CommitsAlone(Leadership):

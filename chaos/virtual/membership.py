@@ -62,12 +62,12 @@ class Operator:
         if leader is None or not leader.awake:
             return None
         host: Any = leader.host
-        engine = host.driver.engine
-        if not engine.is_leader or engine.commit_index < max(
-            engine.configuration_index, engine.leadership.term_start
+        node = host.driver.node
+        if not node.is_leader or node.commit_index < max(
+            node.configuration_index, node.leadership.term_start
         ):
             return None
-        return leader, {member.id: member.role for member in engine.configuration.members}
+        return leader, {member.id: member.role for member in node.configuration.members}
 
     # --- scheduled actions ------------------------------------------------------------------------
 

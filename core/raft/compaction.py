@@ -20,14 +20,14 @@ FLUSH_INTERVAL_S = 1.0
 COMPACT_SLICE_ENTRIES = 5_000
 
 
-def align(engine: RaftNode, state: ReplicatedState) -> None:
+def align(node: RaftNode, state: ReplicatedState) -> None:
     """Reconcile the log with the state at startup. Applied entries count as committed.
 
     A log that ends before the state has lost its last writes, and the folder is in doubt until they
     are fetched again. Raises `CorruptStorage` if the state has lost entries, or if the log has and
     there is no other voter.
     """
-    applied, journal = state.applied_index, engine.journal
+    applied, journal = state.applied_index, node.journal
     if applied < journal.base_index and journal.base_index > BASE_INDEX:
         raise CorruptStorage(
             f"the state ends at entry {applied} but the log begins after {journal.base_index}: "
@@ -38,19 +38,19 @@ def align(engine: RaftNode, state: ReplicatedState) -> None:
             f"the state holds entry {applied} but the log ends at {journal.last_index}: the disk "
             "lost its last writes"
         )
-        if engine.configuration.voters == (engine.host_id,):
+        if node.configuration.voters == (node.host_id,):
             raise CorruptStorage(f"{why}, and no other host votes; {REPLACE}")
         journal.set_doubt(why)
-    engine.applied_index = max(applied, journal.base_index)
-    engine.commit_index = min(max(engine.commit_index, engine.applied_index), journal.last_index)
-    journal.setRaftCommitIndex(engine.commit_index)
+    node.applied_index = max(applied, journal.base_index)
+    node.commit_index = min(max(node.commit_index, node.applied_index), journal.last_index)
+    journal.setRaftCommitIndex(node.commit_index)
 
 
 @dataclass(eq=False, repr=False)
 class Maintenance:
     """Flushes and compacts for one member. Entries after `held_index()` are still needed."""
 
-    engine: RaftNode
+    node: RaftNode
     state: ReplicatedState
     held_index: Callable[[], int | None]
     clock: Clock
@@ -73,7 +73,7 @@ class Maintenance:
         """Start a flush or a compaction if one is due."""
         if self._flushing:
             return
-        log_is_long = 2 * self.engine.journal.bytes_since_base > self.engine.settings.log_bytes_max
+        log_is_long = 2 * self.node.journal.bytes_since_base > self.node.settings.log_bytes_max
         due = log_is_long or now - self._flushed_at >= FLUSH_INTERVAL_S
         if (due and self.state.dirty) or self.state.wants_flush:
             self._flushing = True
@@ -90,14 +90,14 @@ class Maintenance:
 
     def _drop(self) -> None:
         """Drop one slice of the entries that the durable state covers, but not the latest."""
-        journal, settings = self.engine.journal, self.engine.settings
+        journal, settings = self.node.journal, self.node.settings
         keep, slack = settings.trailing_entries, settings.compact_slack_entries
         if journal.bytes_since_base > settings.trailing_bytes_max:
             keep = int(len(journal) * settings.trailing_bytes_max / journal.bytes_since_base)
             slack = 0
         if self._keep is not None:
             keep, slack, self._keep = self._keep, 0, None
-        durable = min(self.state.durable_index, journal.durable_last, self.engine.commit_index)
+        durable = min(self.state.durable_index, journal.durable_last, self.node.commit_index)
         held = self.held_index()
         if held is None or journal.bytes_since_base > settings.log_bytes_max:
             held = durable  # keep the group running, even if a follower needs a new snapshot

@@ -1,4 +1,4 @@
-"""Runs one Raft member: it connects the engine to the journal, the network and the state.
+"""Runs one Raft member: it connects the node to the journal, the network and the state.
 
 `_take_turn` defines the order: decide, persist, send, apply. All changes from one event loop
 iteration share one flush. The flush runs on another thread, so heartbeats and elections continue
@@ -63,22 +63,20 @@ class RaftDriver:
         self.state = state
         self.settings = config or RaftConfig()
         self._net, self._clock, self._scheduler, self._hooks = net, clock, scheduler, hooks
-        self.engine = RaftNode(
+        self.node = RaftNode(
             host_id=host_id, journal=journal, config=self.settings, clock=clock, rng=rng
         )
-        align(self.engine, state)
-        self.forwarding = Forwarder(self.engine, clock, net.send, rng.getrandbits(62))
-        self.sender = SnapshotSender(
-            self.engine, state, lambda peer, m: net.send(peer, m, bulk=True)
-        )
-        self.receiver = SnapshotReceiver(self.engine, state, self.engine.outbox.post, self._install)
+        align(self.node, state)
+        self.forwarding = Forwarder(self.node, clock, net.send, rng.getrandbits(62))
+        self.sender = SnapshotSender(self.node, state, lambda peer, m: net.send(peer, m, bulk=True))
+        self.receiver = SnapshotReceiver(self.node, state, self.node.outbox.post, self._install)
         self._sweeper = SnapshotSweeper(state, self.sender, self.receiver)
         self.maintenance = Maintenance(
-            self.engine, state, self.sender.held_index, clock, self._state_flushed
+            self.node, state, self.sender.held_index, clock, self._state_flushed
         )
-        self.engine.on_configuration = hooks.on_configuration
-        self.engine.on_notice = hooks.on_notice
-        self.engine.follower.has_waiters = hooks.has_waiters
+        self.node.on_configuration = hooks.on_configuration
+        self.node.on_notice = hooks.on_notice
+        self.node.follower.has_waiters = hooks.has_waiters
         self._check_snapshots_at = 0.0
         self._running = False
         self._planned = self._in_turn = False
@@ -103,7 +101,7 @@ class RaftDriver:
 
     def start(self) -> None:
         self._running = True
-        self._hooks.on_configuration(self.engine.configuration)
+        self._hooks.on_configuration(self.node.configuration)
         self.maintenance.start(self._clock.monotonic())
         self.wake()
 
@@ -139,13 +137,13 @@ class RaftDriver:
             elif kind == "snapshot_ack":
                 self._on_snapshot_ack(peer, message)
             else:
-                self.engine.receive(peer, message)
+                self.node.receive(peer, message)
         except MalformedMessage as error:
             self._hooks.on_malformed(peer, error)
         except Exception as error:  # a local bug, not the peer's fault
             self._fail(error)
         # Most acknowledgements commit nothing, and a turn for each would slow large groups.
-        if kind != "append_ack" or self.engine.has_work_for(peer):
+        if kind != "append_ack" or self.node.has_work_for(peer):
             self.wake()
 
     def _on_snapshot_ack(self, peer: str, message: Message) -> None:
@@ -159,7 +157,7 @@ class RaftDriver:
     def on_peer(self, peer: str, *, up: bool) -> None:
         """The link from this host to `peer` went up or down."""
         if self._running:
-            self.engine.on_peer(peer, up=up)
+            self.node.on_peer(peer, up=up)
             self.wake()
 
     # --- requests ---------------------------------------------------------------------------------
@@ -171,11 +169,11 @@ class RaftDriver:
         appended. Or the batch appears in `on_applied`. Or nothing happens, because the batch is
         lost or delayed, and its session resends it.
         """
-        leader = self.engine.leader
+        leader = self.node.leader
         if not self._running:
             on_refused(Refusal.STOPPED)
-        elif leader in (self.host_id, None) or self.engine.removed:
-            self.engine.submit(batch, on_refused)
+        elif leader in (self.host_id, None) or self.node.removed:
+            self.node.submit(batch, on_refused)
             self.wake()
         elif len(batch) > self.settings.batch_bytes_max:
             on_refused(Refusal.TOO_LARGE)
@@ -184,7 +182,7 @@ class RaftDriver:
 
     def read_index(self, done: OnReadPoint) -> None:
         """Call `done(index, None)` once this host has applied all that is committed now."""
-        leader = self.engine.leader
+        leader = self.node.leader
 
         def point(index: int | None) -> None:
             if index is None:
@@ -197,10 +195,10 @@ class RaftDriver:
 
         if not self._running:
             done(None, Refusal.STOPPED)
-        elif self.engine.removed:
+        elif self.node.removed:
             done(None, Refusal.REMOVED)
-        elif self.engine.is_leader:
-            self.engine.leadership.ask_read_point(point)
+        elif self.node.is_leader:
+            self.node.leadership.ask_read_point(point)
             self.wake()
         elif leader is None:
             done(None, Refusal.NO_LEADER)
@@ -216,22 +214,22 @@ class RaftDriver:
         if not self._running:
             done(False)
             return
-        self.engine.leadership.ask_read_point(lambda index: done(index is not None))
+        self.node.leadership.ask_read_point(lambda index: done(index is not None))
         self.wake()
 
     def change_members(self, change: Change, done: Done) -> None:
         """Leader only: append a membership change; `done(None)` once it is committed."""
-        self.engine.membership.change_members(change, done)
+        self.node.membership.change_members(change, done)
         self.wake()
 
     def bootstrap(self, configuration: Configuration, *, campaign: bool) -> None:
         """Bootstrap an empty log with a configuration. `campaign` starts an election now."""
-        self.engine.bootstrap(configuration, campaign=campaign)
+        self.node.bootstrap(configuration, campaign=campaign)
         self.wake()
 
     def transfer(self, target: str | None, done: Done) -> None:
         """Leader only: hand the leadership over; `done(None)` once this host no longer leads."""
-        self.engine.transfer.start(target, done)
+        self.node.transfer.start(target, done)
         self.wake()
 
     def compact(self, keep_entries: int = 0) -> None:
@@ -256,29 +254,29 @@ class RaftDriver:
         self._planned = False
         if not self._running:
             return
-        engine, journal, now = self.engine, self.journal, self._clock.monotonic()
+        node, journal, now = self.node, self.journal, self._clock.monotonic()
         self.turns += 1
         self._in_turn = True
         try:
             began = self._flush_began
-            engine.sync_overdue = began is not None and now - began > SYNC_OVERDUE_S
-            engine.decide(now)
+            node.sync_overdue = began is not None and now - began > SYNC_OVERDUE_S
+            node.decide(now)
             may_flush = not journal.flushing and now >= self._retry_storage_at
             if may_flush and journal.dirty and journal.flush(self._persisted):
                 self._flush_began, self._flush_last_index = now, journal.last_index
-            if engine.role == LEADER:
-                engine.leadership.replicate(now)
-            if engine.outbox.queue:
+            if node.role == LEADER:
+                node.leadership.replicate(now)
+            if node.outbox.queue:
                 self._net.cork()
-                engine.outbox.release(self._net.send)
+                node.outbox.release(self._net.send)
                 self._net.uncork()
-            if engine.leadership.snapshot_due:
+            if node.leadership.snapshot_due:
                 self.sender.pump(now)
-            if (engine.leader, engine.term) != self._known_leader:
+            if (node.leader, node.term) != self._known_leader:
                 self._on_new_leader()
             if journal.flushing:
                 journal.poll()  # the storage thread starts now, not after the rest of the turn
-            if engine.applied_index < engine.commit_index or self._read_points.waiting:
+            if node.applied_index < node.commit_index or self._read_points.waiting:
                 self._apply()
             if now >= self._housekeep_at:
                 self._housekeep(now)
@@ -291,7 +289,7 @@ class RaftDriver:
             self._in_turn = False
 
     def _on_new_leader(self) -> None:
-        self._known_leader = self.engine.leader, self.engine.term
+        self._known_leader = self.node.leader, self.node.term
         self.forwarding.leader_changed()
         self._hooks.on_leader(*self._known_leader)
 
@@ -312,10 +310,10 @@ class RaftDriver:
         if error is not None:
             self._fail(error)
             return
-        if self.engine.storage_full:
+        if self.node.storage_full:
             self._note_full("")
         try:
-            self.engine.on_durable()
+            self.node.on_durable()
             if self._installing is not None:
                 self._finish_install()
         except Exception as error:
@@ -327,32 +325,32 @@ class RaftDriver:
 
     def _note_full(self, why: str) -> None:
         """Record why the disk accepts no writes, or with "" that it has recovered."""
-        if self.engine.storage_full != bool(why):
-            self.engine.storage_full = bool(why)
-            self.engine.on_notice(why or "the disk accepts writes again")
+        if self.node.storage_full != bool(why):
+            self.node.storage_full = bool(why)
+            self.node.on_notice(why or "the disk accepts writes again")
 
     def _apply(self) -> None:
         """Apply a slice of the committed, locally durable entries, then serve waiting reads."""
-        engine, journal, state = self.engine, self.journal, self.state
-        last = min(engine.commit_index, journal.durable_last)
-        first = engine.applied_index + 1
+        node, journal, state = self.node, self.journal, self.state
+        last = min(node.commit_index, journal.durable_last)
+        first = node.applied_index + 1
         if first <= last and self._installing is None and not state.overloaded:
             writes = 0
             for command, index, term in journal.entries(first, last, self.settings.apply_bytes_max):
                 results = state.apply(index, term, batches_of(command))
-                engine.on_applied(index)
+                node.on_applied(index)
                 writes += state.entry_writes if index < last else 0  # no limit matters after it
                 self._hooks.on_applied(index, term, results)
                 if writes >= self.settings.apply_writes_max:
                     break
-            if engine.applied_index < last:
+            if node.applied_index < last:
                 self.wake()
         if self._read_points.waiting:
-            for done in self._read_points.reached(engine.applied_index):
-                done(engine.applied_index, None)
+            for done in self._read_points.reached(node.applied_index):
+                done(node.applied_index, None)
 
     def _await_applied(self, index: int, done: OnReadPoint) -> None:
-        if index <= self.engine.applied_index:
+        if index <= self.node.applied_index:
             done(index, None)
         else:
             self._read_points.wait(index, done)
@@ -383,37 +381,35 @@ class RaftDriver:
         The lag does not show this if the leader needs its own disk for a majority. The others may
         still have one among themselves, over links that the leader lacks.
         """
-        engine, limit_s = self.engine, self.settings.disk_stall_max_s
+        node, limit_s = self.node, self.settings.disk_stall_max_s
         if flush_s > limit_s and not self.disk_hangs:
             self.disk_hangs = True
-            engine.on_notice(f"the disk has not finished a write for {flush_s:.0f} s")
-        if not engine.leadership.is_overtaken(self._flush_last_index):
+            node.on_notice(f"the disk has not finished a write for {flush_s:.0f} s")
+        if not node.leadership.is_overtaken(self._flush_last_index):
             self._overtaken_at = None
         elif self._overtaken_at is None:
             self._overtaken_at = now
         elif now - self._overtaken_at > limit_s:
-            engine.transfer.resign(
+            node.transfer.resign(
                 "its disk hangs, and that of another voter works", needs_majority=False
             )
 
     def _check_lag(self, now: float) -> None:
         """Give up the leadership and notify the host if this member is slower than the others."""
-        engine, journal, lag = self.engine, self.journal, self.lag
+        node, journal, lag = self.node, self.journal, self.lag
         began = self._flush_began
         lag.tick(
             now,
             received=journal.last_index,
-            committed=max(engine.commit_index, engine.follower.leader_commit),
+            committed=max(node.commit_index, node.follower.leader_commit),
             durable=journal.durable_last,
             syncing=began is not None and began <= self._lag_checked_at,
         )
         self._lag_checked_at = now
         # If a stalled host has won an election, no other could, so resigning again would not help.
-        is_last_resort = engine.is_leader and bool(self._reported_stall)
+        is_last_resort = node.is_leader and bool(self._reported_stall)
         if (lag.stalled and not is_last_resort) or lag.disk_lag_s >= self.settings.election_min_s:
-            engine.transfer.resign(
-                lag.stalled or "its disk is slower than those of the other hosts"
-            )
+            node.transfer.resign(lag.stalled or "its disk is slower than those of the other hosts")
         if lag.wants_probe and began is None and not journal.dirty:
             journal.touch()
             self.wake()
@@ -431,7 +427,7 @@ class RaftDriver:
     def _install(self, snapshot: Snapshot, generation: str) -> None:
         """Record a verified snapshot in the journal. `_finish_install` follows the flush."""
         try:
-            self.engine.follower.install_snapshot(
+            self.node.follower.install_snapshot(
                 snapshot.index, snapshot.term, snapshot.configuration, generation
             )
         except Exception as error:
@@ -447,7 +443,7 @@ class RaftDriver:
         snapshot, generation, _ = self._installing
         self._installing = None
         self.state.switch(generation)
-        self.engine.applied_index = self.state.applied_index
+        self.node.applied_index = self.state.applied_index
         self.receiver.installed(snapshot)
         self._hooks.on_snapshot_installed(snapshot.index)
 
@@ -455,16 +451,16 @@ class RaftDriver:
         """Set the timer for the next turn."""
         if not self._running:
             return
-        engine = self.engine
-        if engine.role == LEADER:
-            leadership = engine.leadership
+        node = self.node
+        if node.role == LEADER:
+            leadership = node.leadership
             at = min(max(leadership.heartbeat_due_at, now + 0.001), leadership.send_due_at)
         else:
-            at = max(engine.election_deadline, now + 0.005)
+            at = max(node.election_deadline, now + 0.005)
         if self._timer is not None and self._timer_at <= min(at, now + BUSY_TURN_S):
             return
         busy = self.forwarding.waiting or self.state.dirty or self.journal.flushing
-        if busy or engine.storage_full:
+        if busy or node.storage_full:
             at = min(at, now + BUSY_TURN_S)
         if self._timer is not None:
             if self._timer_at <= at:
@@ -480,27 +476,27 @@ class RaftDriver:
     @property
     def cannot_write(self) -> bool:
         """Whether this member's disk is full, or hangs while another member leads and commits."""
-        follows = self.engine.leader not in (None, self.host_id)
-        return self.engine.storage_full or (self.disk_hangs and follows and self.lag.is_behind)
+        follows = self.node.leader not in (None, self.host_id)
+        return self.node.storage_full or (self.disk_hangs and follows and self.lag.is_behind)
 
     def why_slow(self) -> str:
         """Return what is known to delay this member's calls, or ""."""
-        engine, why = self.engine, self.lag.why_slow()
-        if not why and engine.is_leader and self.lag.commit_wait_s >= SLOW_SYNC_S:
-            connected = len(engine.configuration.voters) - len(engine.leadership.silent_voters())
-            if connected >= engine.configuration.quorum:
+        node, why = self.node, self.lag.why_slow()
+        if not why and node.is_leader and self.lag.commit_wait_s >= SLOW_SYNC_S:
+            connected = len(node.configuration.voters) - len(node.leadership.silent_voters())
+            if connected >= node.configuration.quorum:
                 return "a majority is connected, but has not written the latest entries to disk"
         return why
 
     def statistics(self) -> dict[str, Any]:
         """Return the role, term, indexes, and the statistics of the log, state and followers."""
         return {
-            **self.engine.statistics(),
+            **self.node.statistics(),
             "host": self.host_id,
-            "applied_index": self.engine.applied_index,
+            "applied_index": self.node.applied_index,
             "log": self.journal.statistics(),
             "state": self.state.statistics(),
-            "members": self.engine.configuration.rows(),
+            "members": self.node.configuration.rows(),
             "turns": self.turns,
             "snapshots_sent": self.sender.sent_count,
         }

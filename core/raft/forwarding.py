@@ -46,13 +46,13 @@ class Forwarder:
 
     def __init__(
         self,
-        engine: RaftNode,
+        node: RaftNode,
         clock: Clock,
         send: Callable[[str, Message], object],
         first_id: int,
     ) -> None:
         """`first_id` must be far from the request IDs of this host's other incarnations."""
-        self._engine = engine
+        self._node = node
         self._clock = clock
         self._send = send
         self._next_id = first_id
@@ -146,15 +146,15 @@ class Forwarder:
         def refused(reason: Refusal) -> None:
             self._send(peer, {"type": "submit_refused", "id": request, "reason": reason.value})
 
-        self._engine.submit(batch, refused, peer)
+        self._node.submit(batch, refused, peer)
 
     def _on_read_index(self, peer: str, request: int) -> None:
         def point(index: int | None) -> None:
             if index is not None:
-                self._engine.leadership.mark_awaited(peer, index)
+                self._node.leadership.mark_awaited(peer, index)
             self._send(peer, {"type": "read_point", "id": request, "index": index})
 
-        self._engine.leadership.ask_read_point(point)
+        self._node.leadership.ask_read_point(point)
 
 
 def _refusal(reason: object) -> Refusal:

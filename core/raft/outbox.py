@@ -20,7 +20,7 @@ HELD_MESSAGES_MAX = 16_384
 
 
 class Outbox(Transport):
-    """Queues the engine's messages for the driver to send."""
+    """Queues the node's messages for the driver to send."""
 
     def __init__(self, journal: Journal) -> None:
         super().__init__(None, None, [])

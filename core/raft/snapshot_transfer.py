@@ -31,8 +31,8 @@ Send = Callable[[str, Message], object]
 class SnapshotSender:
     """The leader's side."""
 
-    def __init__(self, engine: RaftNode, state: ReplicatedState, send: Send) -> None:
-        self._engine = engine
+    def __init__(self, node: RaftNode, state: ReplicatedState, send: Send) -> None:
+        self._node = node
         self._state = state
         self._send = send
         self._exporting = False
@@ -44,12 +44,12 @@ class SnapshotSender:
 
     def pump(self, now: float) -> None:
         """Start transfers for followers that need one, and send the chunks that fit the window."""
-        if not self._engine.is_leader:
+        if not self._node.is_leader:
             return
-        peers = self._engine.leadership.wants_snapshot()
+        peers = self._node.leadership.wants_snapshot()
         if peers:
             self._start(peers, now)
-        for peer, progress in self._engine.leadership.progress.items():
+        for peer, progress in self._node.leadership.progress.items():
             if progress.mode is Mode.SNAPSHOT and progress.connected:
                 self._pump_to(peer, progress, now)
 
@@ -60,7 +60,7 @@ class SnapshotSender:
         """
         indices = [
             p.transfer.index if p.transfer else p.match
-            for p in self._engine.leadership.progress.values()
+            for p in self._node.leadership.progress.values()
             if p.transfer or p.installed
         ]
         return min(indices, default=None)
@@ -71,25 +71,25 @@ class SnapshotSender:
         If the log grows by more than the snapshot's size during a transfer, the follower receives
         more slowly than the group writes. It starts again with a newer snapshot.
         """
-        engine = self._engine
-        excess_bytes = engine.journal.bytes_since_base - engine.settings.trailing_bytes_max
-        for progress in engine.leadership.progress.values():
+        node = self._node
+        excess_bytes = node.journal.bytes_since_base - node.settings.trailing_bytes_max
+        for progress in node.leadership.progress.values():
             if (transfer := progress.transfer or progress.installed) is None:
                 continue
             is_absent = not progress.connected and now - progress.heard_at >= ABSENCE_MAX_S
             is_too_slow = excess_bytes > 2 * transfer.size
             if transfer is progress.installed:
-                if is_absent or is_too_slow or progress.next > engine.commit_index:
+                if is_absent or is_too_slow or progress.next > node.commit_index:
                     progress.installed = None
                 continue
-            if transfer.index <= engine.journal.base_index and is_too_slow:
+            if transfer.index <= node.journal.base_index and is_too_slow:
                 self._outdated_id = transfer.id
             if is_absent or transfer.id == self._outdated_id:
                 progress.snapshot_failed()
 
     def _start(self, peers: list[str], now: float) -> None:
         snapshot = self._state.latest()
-        floor = self._engine.leadership.snapshot_floor
+        floor = self._node.leadership.snapshot_floor
         if snapshot is None or snapshot.index < floor or snapshot.id == self._outdated_id:
             self._export(now)
             return
@@ -97,7 +97,7 @@ class SnapshotSender:
             if now - self._failed_at.get(peer, -1e9) < FAILED_TRANSFER_PAUSE_S:
                 continue
             transfer = Transfer(snapshot.id, snapshot.index, snapshot.size, last_progress=now)
-            self._engine.leadership.progress[peer].become_snapshot(transfer)
+            self._node.leadership.progress[peer].become_snapshot(transfer)
             self.sent_count += 1
 
     def _export(self, now: float) -> None:
@@ -110,10 +110,10 @@ class SnapshotSender:
             self._exporting = False
             self.error = error
 
-        self._state.export(lambda index: self._engine.journal.configuration_at(index)[1], exported)
+        self._state.export(lambda index: self._node.journal.configuration_at(index)[1], exported)
 
     def _pump_to(self, peer: str, progress: Progress, now: float) -> None:
-        transfer, settings = progress.transfer, self._engine.settings
+        transfer, settings = progress.transfer, self._node.settings
         assert transfer is not None
         snapshot = self._state.latest()
         if snapshot is None or snapshot.id != transfer.id:
@@ -129,7 +129,7 @@ class SnapshotSender:
                 return
             message = {
                 "type": "snapshot",
-                "term": self._engine.term,
+                "term": self._node.term,
                 "snapshot": snapshot.to_wire(),
                 "offset": transfer.sent,
                 "data": data,
@@ -140,14 +140,14 @@ class SnapshotSender:
 
     def _rewind(self, transfer: Transfer, now: float) -> None:
         """Resend from the last acknowledged offset after a timeout, at least the final chunk."""
-        last_chunk = max(0, transfer.size - self._engine.settings.snapshot_chunk_bytes)
+        last_chunk = max(0, transfer.size - self._node.settings.snapshot_chunk_bytes)
         transfer.sent, transfer.last_progress = min(transfer.acked, last_chunk), now
 
     def on_ack(self, peer: str, message: Message, now: float) -> None:
         """Handle a follower's reply: the next offset that it needs, "installed" or "failed"."""
-        if message["term"] != self._engine.term:
+        if message["term"] != self._node.term:
             return
-        progress = self._engine.leadership.progress_of(peer, message.get("folder", ""))
+        progress = self._node.leadership.progress_of(peer, message.get("folder", ""))
         if progress is None or progress.transfer is None or progress.transfer.id != message["id"]:
             return
         progress.heard_at = now
@@ -173,12 +173,12 @@ class SnapshotReceiver:
 
     def __init__(
         self,
-        engine: RaftNode,
+        node: RaftNode,
         state: ReplicatedState,
         send: Send,
         on_verified: Callable[[Snapshot, str], None],
     ) -> None:
-        self._engine = engine
+        self._node = node
         self._state = state
         self._send = send
         self._on_verified = on_verified
@@ -190,11 +190,11 @@ class SnapshotReceiver:
 
     def on_chunk(self, peer: str, message: Message) -> None:
         snapshot = self._described(message)
-        if not self._engine.follower.accept_leader(peer, message["term"]):
+        if not self._node.follower.accept_leader(peer, message["term"]):
             return
         self._from = peer
         self.chunks += 1
-        if snapshot.index <= self._engine.commit_index:
+        if snapshot.index <= self._node.commit_index:
             self._answer(snapshot, "installed", snapshot.size)
             return
         if self._preparing is not None:
@@ -241,7 +241,7 @@ class SnapshotReceiver:
             self._preparing = None
             self.failures += 1
             self._answer(snapshot, "failed", 0)
-        elif snapshot.index <= self._engine.commit_index:
+        elif snapshot.index <= self._node.commit_index:
             self._preparing = None
         else:
             self._on_verified(snapshot, generation)
@@ -263,11 +263,11 @@ class SnapshotReceiver:
         if self._from is not None:
             message = {
                 "type": "snapshot_ack",
-                "term": self._engine.term,
+                "term": self._node.term,
                 "id": snapshot.id,
                 "state": state,
                 "offset": offset,
-                "folder": self._engine.journal.folder_id,
+                "folder": self._node.journal.folder_id,
             }
             self._send(self._from, message)
 

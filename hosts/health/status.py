@@ -17,7 +17,7 @@ from quorate.hosts.runtime.runtime import Runtime
 def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, Any]:
     """Return the Raft status and the members as plain values."""
     group, machine = runtime.group, runtime.folder.state.machine
-    engine, journal = runtime.raft.engine, runtime.raft.journal
+    node, journal = runtime.raft.node, runtime.raft.journal
     is_removed = group.is_removed()
     upgrade_waits_for = None if is_removed else group.versions.why_not(COMMAND_VERSION)
     return {
@@ -25,15 +25,15 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "ready": in_service
         and group.leader is not None
         and group.submitter.proposer.quorum_reachable
-        and not engine.storage_full
+        and not node.storage_full
         and not group.stalled
         and not is_removed,
         "stalled": group.stalled or None,
-        "storage_full": engine.storage_full,
-        "role": "removed" if is_removed else engine.statistics().get("role"),
+        "storage_full": node.storage_full,
+        "role": "removed" if is_removed else node.statistics().get("role"),
         "leader": group.leader,
         "term": group.term,
-        "commit_index": engine.commit_index,
+        "commit_index": node.commit_index,
         "applied_index": machine.applied_index,
         "last_index": journal.last_index,
         "revision": machine.revision,
@@ -52,7 +52,7 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
 def _member(runtime: Runtime, member: Member) -> dict[str, Any]:
     own, raft = member.id == runtime.host_id, runtime.raft
     rtt_s = None if own else runtime.mesh.rtt(member.id)
-    progress: Any = raft.engine.leadership.progress.get(member.id) if runtime.group.leads else None
+    progress: Any = raft.node.leadership.progress.get(member.id) if runtime.group.leads else None
     return {
         "id": member.id,
         "address": member.address,

@@ -200,10 +200,10 @@ class Bootstrap:
 
     def waits_for_copies(self) -> str | None:
         """Explain why no leader can be elected, if copied data folders are the reason."""
-        if self._driver is None or self._driver.engine.leader is not None:
+        if self._driver is None or self._driver.node.leader is not None:
             return None
         journal = self._journal
-        copies = set(self._driver.engine.elections.peers_in_doubt)
+        copies = set(self._driver.node.elections.peers_in_doubt)
         if journal.doubt:
             copies.add(self._host_id)
         return waits_for_copies(

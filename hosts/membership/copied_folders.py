@@ -33,7 +33,7 @@ class CopiedFolderCheck:
             if doubt == RESTORED:
                 text += ". Remove the setting before the next start"
             self._host_log.tell("group.notice", text, "warning")
-        self.on_leader(driver.engine.leader)
+        self.on_leader(driver.node.leader)
 
     def on_leader(self, leader: str | None) -> None:
         """Start checking when the leader is lost, and stop when one is known."""

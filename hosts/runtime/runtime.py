@@ -269,10 +269,10 @@ class Runtime(Hooks):
         # A host that was added again has a leader while it replays its removal.
         if self.driver is None or (group.leader is not None and group.quorum_reachable):
             return False
-        engine = self.driver.engine
-        if engine.journal.records_removal(self.host_id, engine.commit_index):
+        node = self.driver.node
+        if node.journal.records_removal(self.host_id, node.commit_index):
             return True
-        return engine.removed or (not group.quorum_reachable and self.mesh.is_removed)
+        return node.removed or (not group.quorum_reachable and self.mesh.is_removed)
 
     async def start(self) -> None:
         """Listen for peers and start all components.
@@ -407,7 +407,7 @@ class Runtime(Hooks):
 
     def on_notice(self, text: str) -> None:
         """Log a notice from the Raft group for the operator."""
-        self.reporter.on_notice(text, storage_full=self.raft.engine.storage_full)
+        self.reporter.on_notice(text, storage_full=self.raft.node.storage_full)
 
     def on_stalled(self, why: str) -> None:
         """Give up this host's work because it cannot keep up, or take work again if `why` is ""."""
@@ -514,7 +514,7 @@ class Runtime(Hooks):
         """Count a working leader as a majority, while this host has no links to one."""
         leader, is_working = self.group.leader, False
         if self.driver is not None and leader is not None and self.mesh.is_up(leader):
-            heard_at, limit_s = self.driver.engine.elections.heard_at, self.settings.election_max_s
+            heard_at, limit_s = self.driver.node.elections.heard_at, self.settings.election_max_s
             # A leader that was cut off together with this host has stepped down by then.
             proven_at = self._majority_lost_at + limit_s + 2 * self.settings.heartbeat_s
             is_working = heard_at > max(proven_at, self.clock.monotonic() - limit_s)

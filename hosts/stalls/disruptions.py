@@ -100,7 +100,7 @@ class DisruptionMonitor:
             self._tasks.spawn(self._check_links(self._slow_link_s / (2 if is_leader_silent else 1)))
 
     async def _check_links(self, limit_s: float) -> None:
-        group, configuration = self._group, self._raft.engine.configuration
+        group, configuration = self._group, self._raft.node.configuration
         voters = configuration.voters
         pings = {self._tasks.spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in voters}
         # Polls are counted instead of seconds, so that a blocked loop does not look like a link.
@@ -166,8 +166,8 @@ class DisruptionMonitor:
 
         The round trip is infinite if this host has had disruptions itself.
         """
-        hosts = sorted({*self._raft.engine.configuration.voters, peer})
+        hosts = sorted({*self._raft.node.configuration.voters, peer})
         trips = await round_trips(self._group, hosts, self._slow_link_s)
         is_steady = not self._is_cut_off and self._now() - self._disrupted_at > STEADY_S
-        majority_s = majority_round_trip(trips, self._raft.engine.configuration.quorum, peer)
+        majority_s = majority_round_trip(trips, self._raft.node.configuration.quorum, peer)
         return [majority_s if is_steady else math.inf, peer not in trips]

@@ -77,7 +77,7 @@ class LeaderCheck:
         self._on_delay = on_delay
         self._group = group
         self._raft = raft
-        self._engine = raft.engine
+        self._node = raft.node
         self._now = group.clock.monotonic
         self._requests = group.requests
         self._tasks = TaskSet(group.own_loop, "leader check")
@@ -99,20 +99,20 @@ class LeaderCheck:
         self._tasks.cancel()
 
     async def _watch(self) -> None:
-        engine = self._engine
+        node = self._node
         while True:
             waiting, late_renewals = self._waiting_for_leader(), self._group.late_renewals
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if engine.is_leader:
+            if node.is_leader:
                 await self._transfer_if_link_is_broken()
             else:
-                is_silent = self._now() - engine.elections.heard_at > SLOW_ROUND_TRIP_S
+                is_silent = self._now() - node.elections.heard_at > SLOW_ROUND_TRIP_S
                 is_waiting = bool(waiting & self._waiting_for_leader())
                 is_delayed = is_silent or is_waiting or self._group.late_renewals > late_renewals
                 if is_delayed or self._group.stalled:  # a stalled host has no renewals to wait for
-                    self._on_delay(is_silent and engine.leader is not None)
-                if is_delayed and engine.leader and engine.is_voter and not self._is_excused():
-                    await self._replace_if_slow(engine.leader, engine.term)
+                    self._on_delay(is_silent and node.leader is not None)
+                if is_delayed and node.leader and node.is_voter and not self._is_excused():
+                    await self._replace_if_slow(node.leader, node.term)
 
     def _waiting_for_leader(self) -> set[tuple[str, int | None]]:
         """Return the IDs of this host's oldest unanswered command and read."""
@@ -124,7 +124,7 @@ class LeaderCheck:
 
     def _is_excused(self) -> bool:
         """Return whether the leader's loop is blocked, or an election would wait for this disk."""
-        is_blocked = self._now() - self._engine.elections.stall_noticed_at < EXCUSED_S
+        is_blocked = self._now() - self._node.elections.stall_noticed_at < EXCUSED_S
         return is_blocked or self._raft.lag.sync_s > SLOW_ROUND_TRIP_S
 
     # --- deciding ---------------------------------------------------------------------------------
@@ -137,7 +137,7 @@ class LeaderCheck:
         for _ in range(SLOW_SURVEYS):
             reports = await self._survey(self._voters_except(leader))
             slow = {voter: report for voter, report in reports.items() if report.finds_leader_slow}
-            if len(slow) < self._engine.configuration.quorum or self._engine.term != term:
+            if len(slow) < self._node.configuration.quorum or self._node.term != term:
                 return
         bytes_per_s = (self._traffic_bytes(leader) - traffic_bytes) / (self._now() - began)
         if bytes_per_s >= BUSY_BYTES_PER_S:  # overload would fill the links of any leader
@@ -153,22 +153,22 @@ class LeaderCheck:
 
     def _on_replace(self, peer: str, args: list[Any], reply: Reply) -> None:
         (term,) = args
-        engine = self._engine
-        if engine.term == term and engine.leader is not None and not engine.is_leader:
-            engine.on_notice(f"leader {engine.leader} answers much later than the other hosts")
-            self._raft.on_message(engine.leader, {"type": "timeout_now", "term": term})
+        node = self._node
+        if node.term == term and node.leader is not None and not node.is_leader:
+            node.on_notice(f"leader {node.leader} answers much later than the other hosts")
+            self._raft.on_message(node.leader, {"type": "timeout_now", "term": term})
         reply(None)
 
     async def _transfer_if_link_is_broken(self) -> None:
         """Transfer the leadership to a voter that reaches more voters than this leader does."""
-        engine, began = self._engine, self._now()
-        silent = engine.leadership.silent_voters()
+        node, began = self._node, self._now()
+        silent = node.leadership.silent_voters()
         for voter in silent:  # one that loses touch with each leader in turn is at fault itself
             if began - self._reached_at.get(voter, -math.inf) < SUCCESSION_S:
                 self._faulty_until[voter] = began + OVERLOADED_S
         silent -= {voter for voter, until in self._faulty_until.items() if began < until}
-        while silent := silent & engine.leadership.silent_voters():
-            heard = set(self._voters_except(engine.host_id)) - engine.leadership.silent_voters()
+        while silent := silent & node.leadership.silent_voters():
+            heard = set(self._voters_except(node.host_id)) - node.leadership.silent_voters()
             # A voter that is still writing the new term is silent, but answers a ping.
             silent -= (await round_trips(self._group, sorted(silent), PING_TIMEOUT_S)).keys()
             reports = await self._survey(sorted(heard), sorted(silent))
@@ -181,7 +181,7 @@ class LeaderCheck:
             # Only a voter that others reach in every survey counts, and a flapping one does not.
             silent = successors.get(successor, set[str]())
             if silent and self._now() - began >= BROKEN_LINK_S:
-                engine.transfer.start(successor, lambda error: None)  # a failure is found again
+                node.transfer.start(successor, lambda error: None)  # a failure is found again
                 self._raft.wake()
                 return
             await asyncio.sleep(CHECK_INTERVAL_S if silent else BROKEN_LINK_S)
@@ -189,7 +189,7 @@ class LeaderCheck:
     # --- measuring --------------------------------------------------------------------------------
 
     def _voters_except(self, excluded: str) -> list[str]:
-        return [voter for voter in self._engine.configuration.voters if voter != excluded]
+        return [voter for voter in self._node.configuration.voters if voter != excluded]
 
     async def _survey(
         self, voters: list[str], silent: Sequence[str] = ()
@@ -209,9 +209,9 @@ class LeaderCheck:
 
     async def _report(self, silent: Sequence[str]) -> list[object]:
         """Measure the voters. `silent` are those that the leader who asks does not reach."""
-        engine, quorum = self._engine, self._engine.configuration.quorum
-        leader = engine.leader or self._engine.host_id
-        trips = await round_trips(self._group, engine.configuration.voters, PING_TIMEOUT_S)
+        node, quorum = self._node, self._node.configuration.quorum
+        leader = node.leader or self._node.host_id
+        trips = await round_trips(self._group, node.configuration.voters, PING_TIMEOUT_S)
         self._reached_at.update((voter, self._now()) for voter in silent if voter in trips)
         limit_s = max(SLOW_ROUND_TRIP_S, SLOWER_RATIO * majority_round_trip(trips, quorum, leader))
         has_recovered = any(
@@ -226,4 +226,4 @@ class LeaderCheck:
             is_slow = False
         if is_slow:
             self._found_slow_at[leader] = self._now()
-        return [trips, is_slow, engine.journal.last_index, engine.elections.defers]
+        return [trips, is_slow, node.journal.last_index, node.elections.defers]

@@ -100,7 +100,7 @@ class StallMonitor:
 
     def _message(self) -> dict[str, Any] | None:
         driver, lease = self._host.driver, self._host.agents.tenancy.lease
-        term = driver.engine.term if driver is not None and driver.engine.is_leader else 0
+        term = driver.node.term if driver is not None and driver.node.is_leader else 0
         return {"type": STANDS, "term": term, "lease": lease} if term or lease else None
 
     # --- heartbeats from stalled peers ------------------------------------------------------------
@@ -112,7 +112,7 @@ class StallMonitor:
             return False
         host = self._host
         if term and host.driver is not None:
-            host.driver.engine.elections.on_leader_stalled(peer, term)
+            host.driver.node.elections.on_leader_stalled(peer, term)
         if lease:
             host.keeper.on_keepalive(peer, [[lease]], lambda _: None)
         return True

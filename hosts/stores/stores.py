@@ -182,7 +182,7 @@ class Stores(StoreNotifier):
         behind = driver is not None and driver.journal.durable_last < index
         holders = [] if behind else [host.host_id]
         if leader == host.host_id and driver is not None:
-            progress: dict[str, Any] = driver.engine.leadership.progress
+            progress: dict[str, Any] = driver.node.leadership.progress
             holders += sorted(peer for peer, one in progress.items() if one.match >= index)
         elif leader is not None:
             holders.append(leader)

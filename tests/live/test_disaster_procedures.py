@@ -59,7 +59,7 @@ async def replace_a_disk(cluster, features):
     host = await cluster.restart("c", peers=peers)
 
     async def votes():
-        return host.runtime.raft.engine.is_voter
+        return host.runtime.raft.node.is_voter
 
     await eventually(votes, True)
 

@@ -188,10 +188,10 @@ class Procedures:
         leader = self._world.leader()
         if leader is None or leader.host is None or leader.id in self.outdated:
             return None
-        engine = leader.host.driver.engine
-        if engine.commit_index < max(engine.configuration_index, engine.leadership.term_start):
+        node = leader.host.driver.node
+        if node.commit_index < max(node.configuration_index, node.leadership.term_start):
             return None
-        return {member.id: member.role for member in engine.configuration.members}
+        return {member.id: member.role for member in node.configuration.members}
 
     def _join(self, machines: Sequence[Machine]) -> Steps:
         """Start the machines with empty disks and add them to the group."""

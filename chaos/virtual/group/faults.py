@@ -133,7 +133,7 @@ def forged_messages(
     rng: random.Random, host: RaftDriver, others: Sequence[str]
 ) -> list[tuple[str, dict[str, Any]]]:
     """Return (peer, message) pairs to deliver to `host`. `others` are the other members."""
-    term = host.engine.term
+    term = host.node.term
     ack: dict[str, Any] = {
         "type": "append_ack",
         "term": term,

@@ -172,9 +172,9 @@ class Watch:
 
     def check(self, now: float, host: str, driver: RaftDriver, cache_max: int) -> None:
         """Check one running host. Called periodically."""
-        engine, journal = driver.engine, driver.journal
-        outbox = len(engine.outbox.queue)
-        commit = engine.commit_index
+        node, journal = driver.node, driver.journal
+        outbox = len(node.outbox.queue)
+        commit = node.commit_index
         if commit < self._commits.get(host, 0):
             self.find(f"{host}'s commit index went from {self._commits[host]} back to {commit}")
         self._commits[host] = commit
@@ -186,7 +186,7 @@ class Watch:
         if cached > cache_max + CACHE_SLACK_BYTES:
             self.find(f"{host} keeps {cached} bytes of log in memory, {cache_max} at most")
         promise = self.promises.get(host)
-        if promise is not None and promise.acked_in == engine.term:
+        if promise is not None and promise.acked_in == node.term:
             self._check_acked(host, journal, "while it follows that leader")
         since, turns = self._turns.get(host, (now, driver.turns))
         if now - since >= 1.0 or host not in self._turns:
@@ -200,17 +200,17 @@ class Watch:
         A follower whose disk was replaced is exempt until the leader has heard from it.
         """
         for peer in list(self.surprises):
-            known, host = leader.engine.leadership.progress.get(peer), followers.get(peer)
+            known, host = leader.node.leadership.progress.get(peer), followers.get(peer)
             if known is None or (host is not None and known.match <= host.journal.last_index):
                 self.surprises.discard(peer)
-        for peer, progress in leader.engine.leadership.progress.items():
+        for peer, progress in leader.node.leadership.progress.items():
             follower = followers.get(peer)
             if follower is None or progress.match == 0 or peer in self.surprises:
                 continue
             term = leader.journal.term_at(progress.match)
             if term is not None and not _holds(follower.journal, progress.match, term):
                 self.find(
-                    f"{leader.host_id} leads term {leader.engine.term} and counts entry "
+                    f"{leader.host_id} leads term {leader.node.term} and counts entry "
                     f"{progress.match} of term {term} as replicated on {peer}, whose log is "
                     f"{follower.journal.base_index}..{follower.journal.last_index}"
                 )
@@ -220,16 +220,16 @@ class Watch:
 
         A stopped host is assumed to have them.
         """
-        engine, index = leader.engine, leader.engine.commit_index
-        if self._has_lost_a_disk or engine.configuration_index > index:
+        node, index = leader.node, leader.node.commit_index
+        if self._has_lost_a_disk or node.configuration_index > index:
             return
         without = [
             voter
-            for voter in engine.configuration.voters
+            for voter in node.configuration.voters
             if voter in drivers
             and max(drivers[voter].journal.durable_last, drivers[voter].journal.base_index) < index
         ]
-        if len(engine.configuration.voters) - len(without) < engine.configuration.quorum:
+        if len(node.configuration.voters) - len(without) < node.configuration.quorum:
             self.find(
                 f"{leader.host_id} committed entry {index}, which is not on the disks of "
                 f"{' and '.join(without)}"

@@ -100,10 +100,10 @@ class GroupSubject(Subject):
                     unsynced_bytes = sum(len(op.value or "") for op in self.callers.huge)
                     cache_max = self._raft["cache_bytes_max"] + unsynced_bytes
                     self.watch.check(self.world.now, machine.id, host.driver, cache_max)
-        leaders = [driver for driver in drivers.values() if driver.engine.is_leader]
-        newest = max((driver.engine.term for driver in drivers.values()), default=0)
+        leaders = [driver for driver in drivers.values() if driver.node.is_leader]
+        newest = max((driver.node.term for driver in drivers.values()), default=0)
         for leader in leaders:
-            if leader.engine.term == newest:
+            if leader.node.term == newest:
                 self.watch.check_leader(leader, drivers)
                 self.watch.check_commit(leader, drivers)
         self._check_links()

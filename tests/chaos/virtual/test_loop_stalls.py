@@ -44,8 +44,8 @@ def leases(world: World) -> dict[str, int]:
 def stand(world: World, machine: Machine, seconds: float, *, heartbeat_thread: bool) -> None:
     """Stall its loop for this long."""
     runtime: Any = machine.host.runtime  # type: ignore[union-attr]  # pyright: ignore[reportOptionalMemberAccess]
-    engine = runtime.raft.engine
-    term = engine.term if engine.is_leader else 0
+    node = runtime.raft.node
+    term = node.term if node.is_leader else 0
     says = {"type": "stands", "term": term, "lease": runtime.agents.tenancy.lease}
     others = [one for one in world.running() if one is not machine]
     machine.pause()
@@ -87,4 +87,4 @@ def test_a_process_without_heartbeats_is_marked_as_failed_in_time() -> None:
 
 
 def term_of(machine: Machine) -> int:
-    return int(machine.host.runtime.raft.engine.term)  # type: ignore[union-attr]  # pyright: ignore[reportOptionalMemberAccess]
+    return int(machine.host.runtime.raft.node.term)  # type: ignore[union-attr]  # pyright: ignore[reportOptionalMemberAccess]

@@ -89,7 +89,7 @@ def test_a_removal_waits_for_a_voter_whose_death_is_not_noticed_yet(bug, monkeyp
     world.run(3.0)
     call = world.write("a", "after")
     world.run(0.5)
-    assert (call.acked, "b" in a.engine.configuration) == (not bug, not bug)
+    assert (call.acked, "b" in a.node.configuration) == (not bug, not bug)
 
 
 @pytest.mark.runner(1, run=run_seeded, seed=2)
@@ -128,7 +128,7 @@ def test_a_leader_that_crashes_while_removing_itself_finishes_the_change(bug, mo
     world = QuorateCluster("ab")
     a = world.elect("a")
     world.remove("a", "a")
-    while "a" in a.engine.configuration:
+    while "a" in a.node.configuration:
         world.tick("a", 0.001)
         world.deliver("a", "b")
         world.deliver("b", "a")
@@ -137,7 +137,7 @@ def test_a_leader_that_crashes_while_removing_itself_finishes_the_change(bug, mo
     world.kill("a")
     world.restart("a")
     world.heal("a")
-    assert "a" in world.hosts["b"].engine.configuration, "only a has the change"
+    assert "a" in world.hosts["b"].node.configuration, "only a has the change"
     world.run(8.0)
     assert world.hosts["b"].leads != bug
 

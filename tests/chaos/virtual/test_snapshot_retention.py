@@ -93,7 +93,7 @@ async def install_and_withhold_entries(cluster, monkeypatch):
     await asyncio.sleep(2)
     await leader.snapshot()
     await leader.kv.put("later", 1)
-    progress, may_send = leader.driver.engine.leadership.progress[slow], Progress.may_send
+    progress, may_send = leader.driver.node.leadership.progress[slow], Progress.may_send
 
     def may_send_to_others(self, *args):
         return not (self is progress and leader.driver.sender.sent_count) and may_send(self, *args)

@@ -13,7 +13,7 @@ from quorate.core.raft.reject_reasons import Refusal
 
 
 class Leader:
-    """A stub for the engine of host a. It responds when the scenario says so."""
+    """A stub for the node of host a. It responds when the scenario says so."""
 
     def __init__(self) -> None:
         self.leadership = self
@@ -34,14 +34,14 @@ class Wire:
     """Host a leads; b asks it, and may be started again."""
 
     def __init__(self) -> None:
-        self.engine = Leader()
+        self.node = Leader()
         self.clock = Incarnation(EventQueue(), clock_rate=1.0, clock_offset_s=0.0)
         self.a = self._host(lambda _, message: self.b.on_message("a", message), 0)
         self.start_b(0)
 
     def _host(self, send: Callable[[str, dict[str, Any]], object], first_id: int) -> Forwarder:
-        engine: Any = self.engine
-        return Forwarder(engine, self.clock, send, first_id)
+        node: Any = self.node
+        return Forwarder(node, self.clock, send, first_id)
 
     def start_b(self, first_id: int) -> None:
         self.b = self._host(lambda _, message: self.a.on_message("b", message), first_id)
@@ -61,10 +61,10 @@ def test_an_answer_to_another_incarnation_is_ignored(injected: bool) -> None:
     told: list[object] = []
     wire.b.read_index("a", lambda index, refusal: told.append(index))
     wire.b.submit("a", b"new", told.append)
-    wire.engine.points[0](5)
-    wire.engine.refuse[0](Refusal.NOT_LEADER)
+    wire.node.points[0](5)
+    wire.node.refuse[0](Refusal.NOT_LEADER)
     assert told == ([5, Refusal.NOT_LEADER] if injected else [])
-    wire.engine.points[1](9)
+    wire.node.points[1](9)
     assert told[-1] == (Refusal.NOT_LEADER if injected else 9)
 
 
@@ -74,8 +74,8 @@ def test_a_command_is_not_kept_once_it_can_no_longer_be_refused() -> None:
     wire.b.submit("a", b"first", told.append)
     wire.b.forget_submits(wire.clock.monotonic() + SUBMIT_MAX_WAIT_S / 2)
     wire.b.submit("a", b"second", told.append)
-    wire.engine.refuse[0](Refusal.NOT_LEADER)
+    wire.node.refuse[0](Refusal.NOT_LEADER)
     assert told == [Refusal.NOT_LEADER]
     wire.b.forget_submits(wire.clock.monotonic() + SUBMIT_MAX_WAIT_S)
-    wire.engine.refuse[1](Refusal.NOT_LEADER)
+    wire.node.refuse[1](Refusal.NOT_LEADER)
     assert told == [Refusal.NOT_LEADER]

@@ -27,7 +27,7 @@ async def fill_links(source_role: str) -> tuple[bool, bool]:
         leader = await cluster.leader()
         follower = next(host for host in cluster.hosts.values() if host is not leader)
         lease = await follower.leases.grant(ttl=1.5)
-        term = leader.runtime.raft.engine.term
+        term = leader.runtime.raft.node.term
         source = leader if source_role == "leader" else follower
         uploads = []
         for peer in source.mesh.peers:
@@ -39,7 +39,7 @@ async def fill_links(source_role: str) -> tuple[bool, bool]:
 
         await asyncio.gather(*uploads)  # a renewal that overtook them has not displaced them
         await asyncio.sleep(1)  # tidy-ok: virtual time
-        same_term = leader.runtime.raft.engine.term == term and leader.group.leads
+        same_term = leader.runtime.raft.node.term == term and leader.group.leads
         return same_term, leader.group.machine.lease(lease.id) is not None
 
 

@@ -52,8 +52,8 @@ async def elections_under(fault: Fault) -> tuple[int, int]:
         leader = await cluster.leader()
         caller, other = (host for host in cluster.hosts.values() if host is not leader)
         await caller.kv.put("key", 0)
-        engine = caller.runtime.raft.engine
-        term = engine.term
+        node = caller.runtime.raft.node
+        term = node.term
 
         async def write() -> None:
             while True:
@@ -64,11 +64,11 @@ async def elections_under(fault: Fault) -> tuple[int, int]:
         writer = asyncio.create_task(write())
         fault(cluster.world.network, leader.id, other.id)
         await asyncio.sleep(5)  # tidy-ok: virtual time
-        early = engine.term - term
+        early = node.term - term
         await asyncio.sleep(15)  # tidy-ok: virtual time
         writer.cancel()
-        assert engine.term != term + 1 or engine.leader != leader.id
-        return early, engine.term - term
+        assert node.term != term + 1 or node.leader != leader.id
+        return early, node.term - term
 
 
 @pytest.mark.parametrize("fault", [slow_leader, narrow_leader, broken_link])

@@ -81,11 +81,9 @@ async def test_a_joining_host_is_not_removed_by_the_configurations_that_it_repla
     machine.disk.wipe(machine.rng)
     joiner = await cluster.restart(name, join=True)
     adding = asyncio.create_task(member.members.add(name, joiner.address, timeout=60))
-    engine = joiner.runtime.raft.engine
-    while engine.configuration.ids != {"a", "b"} or (
-        engine.applied_index < engine.configuration_index
-    ):
-        assert not adding.done() or not engine.configuration.is_voter(name)
+    node = joiner.runtime.raft.node
+    while node.configuration.ids != {"a", "b"} or (node.applied_index < node.configuration_index):
+        assert not adding.done() or not node.configuration.is_voter(name)
         await pause(0.001)
     adding.cancel()
     for other in "ab":

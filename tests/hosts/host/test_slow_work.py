@@ -204,7 +204,7 @@ async def test_a_supervisor_counts_a_freeze_during_a_start_but_not_a_stall(fault
 
 async def test_a_lease_that_the_leader_has_not_applied_delays_no_older_lease():
     async with busy_cluster() as (cluster, leader, follower):
-        leader.runtime.raft.engine.transfer.resign = lambda why: None
+        leader.runtime.raft.node.transfer.resign = lambda why: None
         older = await follower.leases.grant(3)
         await wait(1.05)
         disk_of(cluster, leader).hung = True

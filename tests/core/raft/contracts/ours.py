@@ -80,7 +80,7 @@ class OurHost(Hooks):
             hooks=self,
             config=self.cluster.config,
         )
-        self.engine = self.driver.engine
+        self.node = self.driver.node
         self.driver.start()
 
     def kill(
@@ -99,7 +99,7 @@ class OurHost(Hooks):
 
     @property
     def leads(self) -> bool:
-        return self.incarnation is not None and self.fatal is None and self.engine.is_leader
+        return self.incarnation is not None and self.fatal is None and self.node.is_leader
 
     # --- the driver's net and hooks -------------------------------------------------------------
 
@@ -251,9 +251,9 @@ class QuorateCluster:
     def let_stand(self, host_id: str) -> None:
         """Allow only `host_id` to stand for election, or no host if it is empty."""
         for other, host in self.hosts.items():
-            if host.incarnation is not None and not host.engine.is_leader:
+            if host.incarnation is not None and not host.node.is_leader:
                 max_wait = 0.0 if other == host_id else 1e6
-                host.engine.election_deadline = host.incarnation.monotonic() + max_wait
+                host.node.election_deadline = host.incarnation.monotonic() + max_wait
                 if other == host_id:
                     host.driver.wake()
 

@@ -47,7 +47,7 @@ class Tale:
     def live(self) -> None:
         """Write, flush and compact for a while."""
         rng, cluster = self.rng, self.cluster
-        self.host.engine.election_deadline = 0.0
+        self.host.node.election_deadline = 0.0
         self.host.driver.wake()
         cluster.run(0.02)
         for _ in range(rng.randint(1, 6)):
@@ -92,7 +92,7 @@ class Tale:
             self.seen["refused"] += 1
             host.disk.log = honest_log
             host.start()
-        host.engine.election_deadline = 0.0
+        host.node.election_deadline = 0.0
         host.driver.wake()
         self.cluster.run(0.03)
 

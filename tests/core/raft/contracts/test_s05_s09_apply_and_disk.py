@@ -217,12 +217,12 @@ def test_s7_ours_never_commits_beyond_its_log() -> None:
         log.tables["meta"][b"hard"] = codec.dumps([term, vote, 8])
     for host_id in "abc":
         host = cluster.restart(host_id)
-        assert host.engine.commit_index <= host.journal.last_index
+        assert host.node.commit_index <= host.journal.last_index
     leader = cluster.elect("a")
     cluster.isolate("a")
     alone = cluster.write("a", "alone")
     cluster.run(0.6, skip="bc")
-    assert not alone.acked and leader.engine.commit_index < leader.journal.last_index
+    assert not alone.acked and leader.node.commit_index < leader.journal.last_index
 
 
 # --- S8: a journal without a snapshot on disk -----------------------------------------------------
@@ -330,7 +330,7 @@ def _caller(host: OurHost) -> Callable[[str], Answer]:
         deadlines=Deadlines(incarnation, incarnation),
         make_future=cast(Any, Answer),
     )
-    submitter.on_leader_change(host.engine.leader)
+    submitter.on_leader_change(host.node.leader)
 
     def on_applied(index: int, term: int, results: Results) -> None:
         submitter.on_applied(index, term, results)

@@ -77,10 +77,10 @@ def test_s10_ours_asks_again_and_counts_nothing_before_it_is_installed() -> None
         cluster.run(0.005)
         if a.driver.receiver.failures:
             break
-        assert b.engine.leadership.progress["a"].match <= 2
+        assert b.node.leadership.progress["a"].match <= 2
     assert (
         a.driver.receiver.failures == 1
-        and b.engine.leadership.progress["a"].mode is not Mode.REPLICATE
+        and b.node.leadership.progress["a"].mode is not Mode.REPLICATE
     )
     cluster.run(6.0)
     assert cluster.values("a") == cluster.values("b") == [f"w{number}" for number in range(40)]
@@ -128,7 +128,7 @@ def _terms_while_a_link_is_cut(cluster: Any, term_of: Any) -> int:
         if isinstance(host, BaseHost):
             host._SyncObj__raftElectionDeadline = cluster.clock.now + 1
         else:
-            host.engine.election_deadline = host.incarnation.monotonic() + 1
+            host.node.election_deadline = host.incarnation.monotonic() + 1
     cluster.isolate("c", "a")
     before = term_of("b")
     cluster.run(30.0)
@@ -143,7 +143,7 @@ def test_s11_base_deposes_a_healthy_leader_when_one_link_is_cut() -> None:
 
 def test_s11_ours_keeps_its_leader() -> None:
     cluster = QuorateCluster()
-    assert _terms_while_a_link_is_cut(cluster, lambda i: cluster.hosts[i].engine.term) == 0
+    assert _terms_while_a_link_is_cut(cluster, lambda i: cluster.hosts[i].node.term) == 0
 
 
 # --- S15: a version that a host does not know -----------------------------------------------------
@@ -235,7 +235,7 @@ def test_s16_ours_sends_heartbeats_and_nothing_else_meanwhile() -> None:
     cluster.heal("c")
     cluster.sent.clear()
     cluster.run(0.8)
-    assert leader.engine.leadership.wants_snapshot() == ["c"]
+    assert leader.node.leadership.wants_snapshot() == ["c"]
     assert sum(target == "c" for _, target, _ in cluster.sent) < 30
     cluster.run(3.0)
     assert cluster.values("c") == cluster.values("a")

@@ -192,9 +192,9 @@ def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
     cluster.elect("a")
     cluster.isolate("c")
     host = cluster.hosts["c"]
-    host.engine.election_deadline = 0.0
+    host.node.election_deadline = 0.0
     cluster.run(2.0)
-    term, round_ = host.engine.term, host.engine.elections._pre_vote_round
+    term, round_ = host.node.term, host.node.elections._pre_vote_round
     for number in range(5):
         for message in (
             {"type": "pre_vote_reply", "term": term, "round": round_, "ok": True},
@@ -206,7 +206,7 @@ def test_s12_ours_counts_no_vote_and_no_answer_of_a_stranger() -> None:
     for message in ({}, {"type": []}, {"type": "append"}, {"type": "vote_reply", "ok": True}):
         cluster.inject("a", "c", message)
     cluster.run(0.1)
-    assert not host.leads and host.engine.term == term and host.fatal is None
+    assert not host.leads and host.node.term == term and host.fatal is None
     assert host.malformed == 4
 
 
