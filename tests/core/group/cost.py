@@ -19,8 +19,8 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV
 from quorate.core.group.loop_guard import OwnLoop
-from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
+from tests.core.machine.dict_store import DictStore
 
 CALLERS = 1024
 PUTS_EACH = 100

@@ -22,9 +22,9 @@ from quorate.core.group.leases import Leases
 from quorate.core.group.locks import Lock
 from quorate.core.group.loop_guard import OwnLoop
 from quorate.core.group.registry import Registry
-from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
 from quorate.core.raft.reject_reasons import Refusal
+from tests.core.machine.dict_store import DictStore
 
 HOP_S = 0.001
 

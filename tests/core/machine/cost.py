@@ -11,8 +11,8 @@ from time import process_time
 
 from quorate.core.machine import commands as c
 from quorate.core.machine.agents import agent_commands as a
-from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
+from tests.core.machine.dict_store import DictStore
 
 PUTS = 300
 ENTRIES = 300

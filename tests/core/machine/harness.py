@@ -9,10 +9,10 @@ from typing import Any
 
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
-from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.write_batch import EVENT_FIELDS as FIELDS
+from tests.core.machine.dict_store import DictStore
 
 Tables = dict[str, dict[bytes, bytes]]
 

@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands, limits, ops
-from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.jobs import job_commands as jc
 from quorate.core.machine.jobs import queue
 from quorate.core.machine.jobs.job_rows import EXPIRED, NOT_STARTED, STATUSES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import MALFORMED
 from quorate.core.machine.store import JOBS
+from tests.core.machine.dict_store import DictStore
 from tests.core.machine.harness import MachineHarness
 
 NOW = 1000

@@ -5,11 +5,11 @@ import pytest
 import quorate
 from quorate import Compacted, ConfigError, Host
 from quorate.core.machine import commands
-from quorate.core.machine.dict_store import DictStore
 from quorate.core.machine.machine import Machine
 from quorate.hosts.backup import revisions
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.revisions import first_revision
+from tests.core.machine.dict_store import DictStore
 from tests.scenarios import FAST, run_real
 
 SETTINGS = {**FAST, "timeout_s": 30}
