@@ -31,16 +31,6 @@ class ClockAhead(Unavailable):
     """
 
 
-def wall_ms(stamp: int) -> int:
-    """The wall part of a stamp, in milliseconds since the Unix epoch."""
-    return stamp >> COUNTER_BITS
-
-
-def make(ms: int, counter: int) -> int:
-    """The stamp of `ms` milliseconds and `counter` (0 .. 65535)."""
-    return ms << COUNTER_BITS | counter
-
-
 class HybridClock:
     """The hybrid logical clock of one host. It is not thread-safe."""
 

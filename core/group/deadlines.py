@@ -1,7 +1,7 @@
 """Enforces the deadlines of all calls on a host with one coarse timer.
 
 A timer for each call would cost more than the rest of the call. Deadlines are grouped into buckets
-of `granularity_s`, and a sweep runs once per bucket width while any call is waiting. A call ends at
+of `GRANULARITY_S`, and a sweep runs once per bucket width while any call is waiting. A call ends at
 most two bucket widths after its deadline, and never before it.
 """
 
@@ -40,13 +40,10 @@ class Deadlines:
     None)`.
     """
 
-    def __init__(
-        self, clock: Clock, scheduler: Scheduler, *, granularity_s: float = GRANULARITY_S
-    ) -> None:
+    def __init__(self, clock: Clock, scheduler: Scheduler) -> None:
         self._clock = clock
         self._scheduler = scheduler
-        self._granularity_s = granularity_s
-        self._per_second = 1.0 / granularity_s
+        self._per_second = 1.0 / GRANULARITY_S
         self._buckets: dict[int, Bucket] = {}
         self._watchers: list[Watcher] = []
         self._timer: Timer | None = None
@@ -72,7 +69,7 @@ class Deadlines:
     def wake(self) -> None:
         """Schedule a sweep unless one is scheduled."""
         if self._timer is None and not self._stopped:
-            self._timer = self._scheduler.call_later(self._granularity_s, self._sweep)
+            self._timer = self._scheduler.call_later(GRANULARITY_S, self._sweep)
 
     def _sweep(self) -> None:
         self._timer = None

@@ -293,11 +293,6 @@ class KvSpace:
         lease = lease if lease < DEADLINE else TTL_LEASE
         return KvRecord(key, data[HEADER_BYTES:], create, mod, version, lease)
 
-    def deadline_ms(self, ns: str, key: str) -> int | None:
-        data = self._get(KV, stored_key(ns, key))
-        field = 0 if data is None else _unpack_from(data)[3]
-        return field - DEADLINE if field >= DEADLINE else None
-
     def range(
         self, ns: str, start: str, stop: str | None, limit: int, *, reverse: bool = False
     ) -> list[KvRecord]:

@@ -165,10 +165,6 @@ class MachineReads(AgentReads):
             )
         return rows
 
-    def kv_count(self) -> int:
-        """Count the keys in all namespaces."""
-        return self._kv.count
-
     def large_chunk(self, key: bytes) -> bytes | None:
         """Return one chunk of a large value, by one of its `chunk_keys`."""
         return self._kv.large.chunk(key)
@@ -271,10 +267,6 @@ class MachineReads(AgentReads):
     def entry_deadline_ms(self) -> int:
         """The earliest deadline that the last applied entry gave to a key, or 0."""
         return self._kv.expiry.earliest_added_ms(self.applied_index)
-
-    def kv_deadline_ms(self, key: str, ns: str = "") -> int | None:
-        """Return the cluster time at which the key expires, or None if it has no TTL."""
-        return self._kv.deadline_ms(ns, key)
 
     def next_deadline_ms(self) -> int | None:
         """Return the cluster time at which the next key or upload expires, or None."""

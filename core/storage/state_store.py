@@ -46,7 +46,7 @@ CLEAN_VALUE_BYTES_MAX = 512
 class StateStore:
     """The store of one state machine. It never blocks or rejects writes for size.
 
-    `wants_flush` is true once the active layer reaches `flush_records` or `flush_bytes`.
+    `wants_flush` is true once the active layer reaches `flush_records` or `FLUSH_BYTES`.
     `overloaded` is true from `dirty_bytes_max`, and the caller must then stop applying until a
     flush completes.
     """
@@ -59,7 +59,6 @@ class StateStore:
         tables: Iterable[str],
         flush_slice_records: int = FLUSH_SLICE_RECORDS,
         flush_records: int = FLUSH_RECORDS,
-        flush_bytes: int = FLUSH_BYTES,
         dirty_bytes_max: int = DIRTY_BYTES_MAX,
         clean_records_max: int = CLEAN_RECORDS_MAX,
     ) -> None:
@@ -68,7 +67,6 @@ class StateStore:
         self._names = tuple(tables)
         self._slice_records = flush_slice_records
         self._flush_records = flush_records
-        self._flush_bytes = flush_bytes
         self._dirty_bytes_max = dirty_bytes_max
         self._active = Layer(self._names)
         self._frozen: Layer | None = None
@@ -185,7 +183,7 @@ class StateStore:
     @property
     def wants_flush(self) -> bool:
         active = self._active
-        return active.records >= self._flush_records or active.bytes >= self._flush_bytes
+        return active.records >= self._flush_records or active.bytes >= FLUSH_BYTES
 
     @property
     def overloaded(self) -> bool:

@@ -108,14 +108,6 @@ async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response
     return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
 
 
-def exposition(host: Host, names: str | None = None) -> bytes:
-    """Render the metrics, without those of the admin API and of stalled work.
-
-    For `names`, see `Scrape`; None adds only the former names of counters that lacked `_total`.
-    """
-    return generate_latest(_Collector(host, {**host.statistics(), "admin": {}}, names, None))
-
-
 async def _queue_exposition(queues: Mapping[str, Any], host: str, names: str | None) -> bytes:
     """Render the metrics of the queues a few at a time, keeping each family's lines together."""
     families: dict[str, list[bytes]] = {}

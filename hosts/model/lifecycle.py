@@ -91,8 +91,3 @@ def next_status(status: Status, happening: LifecycleEvent) -> Status:
             f"invalid transition of an agent: event {happening.value!r} in status {status.value!r}"
         )
     return found
-
-
-def may(status: Status, happening: LifecycleEvent) -> bool:
-    """Return whether the table allows this transition."""
-    return (status, happening) in TABLE

@@ -10,8 +10,6 @@ from quorate.core.machine.agents.agent_rows import (
     DOWN,
     LINK,
     REMINDER,
-    WATCHED,
-    WATCHER,
     AgentRows,
     decode,
     number,
@@ -143,14 +141,6 @@ class AgentReads:
     def links_of(self, name: str) -> list[str]:
         """Names of the agents that are linked to this one, in order."""
         return self._agent_links.names(name, LINK)
-
-    def monitors_of(self, target: str) -> list[str]:
-        """Names of the agents that watch this one, in order."""
-        return self._agent_links.names(target, WATCHER)
-
-    def monitored_by(self, watcher: str) -> list[str]:
-        """Names of the agents that this one watches, in order."""
-        return self._agent_links.names(watcher, WATCHED)
 
     def downs_for(self, watcher: str, *, limit: int = READ_RECORDS) -> list[AgentDown]:
         """Return the monitor notifications that the agent has not acknowledged, oldest first."""

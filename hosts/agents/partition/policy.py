@@ -11,9 +11,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-from typing import Final
-
-POLICIES: Final = ("pause_minority", "degraded", "split_brain")
 
 
 def policy_of(own: str, of_class: str) -> str:

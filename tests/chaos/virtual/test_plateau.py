@@ -15,9 +15,9 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.endurance import short_histories
 from quorate.consistency.ring import repair_schedule
-from quorate.hosts.admin.metrics import exposition
 from quorate.hosts.topics.consumer_groups import GroupConsumer
 from tests import churn
+from tests.inspection import exposition
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 THINGS = 6

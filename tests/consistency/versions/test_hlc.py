@@ -4,7 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.consistency.versions.hlc import ClockAhead, HybridClock, make, wall_ms
+from quorate.consistency.versions.hlc import COUNTER_BITS, ClockAhead, HybridClock
+
+
+def wall_ms(stamp: int) -> int:
+    """The wall part of a stamp, in milliseconds since the Unix epoch."""
+    return stamp >> COUNTER_BITS
+
+
+def make(ms: int, counter: int) -> int:
+    """The stamp of `ms` milliseconds and `counter` (0 .. 65535)."""
+    return ms << COUNTER_BITS | counter
 
 
 class HandClock:

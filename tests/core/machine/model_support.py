@@ -8,6 +8,7 @@ from quorate.core.machine.machine import Machine
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.model import Model
 from tests.core.machine.workload import KEYS, LEASES, LOCKS, NAMES, SPACES, random_command
+from tests.inspection import kv_count
 
 
 def assert_same_state(machine: Machine, model: Model) -> None:
@@ -20,7 +21,7 @@ def assert_same_state(machine: Machine, model: Model) -> None:
         for key in KEYS:
             row = machine.kv_get(key, ns)
             assert (row and list(row[1:])) == model.kv.get((ns, key))
-    assert machine.kv_count() == len(model.kv)
+    assert kv_count(machine) == len(model.kv)
     assert {row.name: list(row[1:]) for row in machine.names()} == model.names
     assert machine.names_count() == len(model.names)
     for name in NAMES:

@@ -17,6 +17,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from tests.core.machine.harness import MachineHarness, replay
 from tests.core.machine.workload import LEASES, random_command
+from tests.inspection import kv_count
 
 SESSIONS = (1, 2, 3)
 Workload = Callable[[Random, Machine], Command]
@@ -198,7 +199,7 @@ def explains_the_state(harness: MachineHarness, events: list[Event]) -> None:
             event.version,
             event.lease,
         )
-    assert len(keys) == harness.machine.kv_count()
+    assert len(keys) == kv_count(harness.machine)
     assert {row.name: row.epoch for row in harness.machine.names()} == {
         name: event.version for name, event in names.items()
     }

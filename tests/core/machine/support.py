@@ -9,6 +9,7 @@ from quorate.core.machine.machine import Machine
 from tests.core.machine.agent_model import AgentModel
 from tests.core.machine.agent_workload import AGENTS, KEYS, LEASES, SPACE, random_agent
 from tests.core.machine.harness import MachineHarness
+from tests.inspection import monitored_by, monitors_of
 
 
 def plain(record: Any) -> list[Any] | None:
@@ -35,8 +36,8 @@ def assert_same_agents(machine: Machine, model: AgentModel) -> None:
         assert plain(machine.agent(name)) == rows.get(name)
         linked = [pair[pair[0] == name] for pair in model.links if name in pair]
         assert machine.links_of(name) == sorted(linked)
-        assert machine.monitors_of(name) == sorted(w for w, t in model.monitors if t == name)
-        assert machine.monitored_by(name) == sorted(t for w, t in model.monitors if w == name)
+        assert monitors_of(machine, name) == sorted(w for w, t in model.monitors if t == name)
+        assert monitored_by(machine, name) == sorted(t for w, t in model.monitors if w == name)
         downs = [down for down in model.downs if down[0] == name]
         assert [list(down) for down in machine.downs_for(name)] == downs
         reminders = [[id_, *row] for (of, id_), row in model.reminders.items() if of == name]

@@ -16,6 +16,7 @@ from quorate.core.machine.jobs.jobs import Jobs
 from quorate.core.machine.results import JOBS_MOVED
 from quorate.core.machine.store import JOBS
 from tests.core.machine.harness import MachineHarness
+from tests.inspection import kv_count
 
 NOW = 5000
 FIELDS = (13, 14, 20)
@@ -86,7 +87,7 @@ def test_readers_see_the_same_jobs_before_during_and_after_the_move() -> None:
         assert seen(harness) == before
         sweeps += 1
     assert sweeps == 2
-    assert harness.machine.kv_count() == 0
+    assert kv_count(harness.machine) == 0
     assert b"ounused*" not in harness.image()[JOBS]
     assert harness.machine.jobs.due_ms() == NOW + 100
     harness.do(jc.sweep(NOW + 200))
@@ -154,5 +155,5 @@ def test_a_row_that_no_release_wrote_becomes_a_failed_job(data: bytes) -> None:
     harness.run(*(c.put(key, data, ns=ns) for ns in old.NAMESPACES for key in keys))
     finish(harness)
     harness.restart()
-    assert harness.machine.kv_count() == 0
+    assert kv_count(harness.machine) == 0
     assert harness.machine.jobs.row("q", "a").errors == [old.UNREADABLE]

@@ -11,6 +11,7 @@ from quorate.core.machine.agents.agent_commands import agent_start, agent_stop
 from quorate.core.machine.patterns import Pattern, containing
 from quorate.core.machine.results import TOO_LARGE, raise_for
 from tests.core.machine.harness import MachineHarness
+from tests.inspection import kv_count
 
 
 def test_three_policies_for_a_name_that_is_taken() -> None:
@@ -112,7 +113,7 @@ def test_namespaces_do_not_see_each_other() -> None:
     assert [row.value for row in harness.machine.kv_range(ns="n")] == [b"2"]
     assert harness.do(c.delete_prefix("", "n")) == [4, 1, False]
     assert [row.value for row in harness.machine.kv_range()] == [b"1"]
-    assert harness.machine.kv_count() == 2
+    assert kv_count(harness.machine) == 2
 
 
 def test_ranges_run_in_both_directions_within_their_bounds() -> None:
@@ -167,7 +168,7 @@ def test_long_ranges_and_deletions_go_in_pages() -> None:
     assert harness.do(c.delete_prefix("k", keys_max=128)) == [201, 128, True]
     assert harness.do(c.delete_prefix("k", keys_max=72)) == [202, 72, False]
     assert harness.do(c.delete_prefix("k")) == [202, 0, False]
-    assert harness.machine.kv_count() == 0
+    assert kv_count(harness.machine) == 0
 
 
 def test_a_part_of_a_name_is_found_without_reading_the_others() -> None:

@@ -16,6 +16,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import Result
 from quorate.core.machine.store import REQUESTS
 from tests.core.machine.harness import MachineHarness, replay
+from tests.inspection import kv_count
 
 ONE, TWO = b"1" * 16, b"2" * 16
 
@@ -52,7 +53,7 @@ def test_an_id_of_another_kind_of_change_is_a_mistake() -> None:
     refused = harness.do(c.once(ONE, ops.DELETE, c.delete("k")))
     with pytest.raises(UsageError, match="another kind"):
         results.raise_for(refused)
-    assert harness.machine.kv_count() == 1
+    assert kv_count(harness.machine) == 1
 
 
 @pytest.mark.parametrize(

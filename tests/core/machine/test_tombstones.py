@@ -9,6 +9,7 @@ from quorate.core.machine import limits, results
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.tombstones import Tombstones
 from tests.core.machine.harness import MachineHarness, replay
+from tests.inspection import kv_count
 
 NS = "s:carts"
 NOW = 1 << 56
@@ -47,7 +48,7 @@ def write_at_random(seed):
             harness.restart()
         live = sorted(key for key, value in values.items() if value is not None)
         assert listed(harness) == live
-        assert harness.machine.kv_count() == len(live)
+        assert kv_count(harness.machine) == len(live)
         assert all(values[key] is None for key, _ in tombstones(harness))
     assert replay(harness.log).image() == harness.image()
 
@@ -99,4 +100,4 @@ def test_tombstones_of_earlier_command_versions_move_in_bounded_steps():
         steps += 1
     assert steps == 3
     assert listed(harness) == [f"{n:04}" for n in range(0, count, 3)]
-    assert len(tombstones(harness)) == count - harness.machine.kv_count()
+    assert len(tombstones(harness)) == count - kv_count(harness.machine)

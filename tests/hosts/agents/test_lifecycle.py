@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import InvariantBroken
-from quorate.hosts.model.lifecycle import TABLE, LifecycleEvent, Status, may, next_status
+from quorate.hosts.model.lifecycle import TABLE, LifecycleEvent, Status, next_status
 
 S, H = Status, LifecycleEvent
 
@@ -34,7 +34,7 @@ def test_a_stop_comes_through_whatever_the_agent_does() -> None:
 
 def test_a_lost_lease_ends_everything_that_is_not_over() -> None:
     for status in Status:
-        assert may(status, H.LOST) is (status is not S.GONE)
+        assert ((status, H.LOST) in TABLE) is (status is not S.GONE)
 
 
 def test_nothing_leads_out_of_gone() -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.hosts.agents.api.agents import PARTITIONS
 from quorate.hosts.agents.partition import policy as policies
 
 HOSTS = st.sets(st.sampled_from("abcdefg"), min_size=1)
 
 
 def test_the_table_of_policies() -> None:
-    table = {p: (policies.goes_on(p), policies.may_write(p)) for p in policies.POLICIES}
+    table = {p: (policies.goes_on(p), policies.may_write(p)) for p in PARTITIONS}
     assert table == {
         "pause_minority": (False, False),
         "degraded": (True, False),

@@ -14,6 +14,7 @@ from quorate.bench.tools.commits import export
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.cli.main import main
 from tests.hosts.client.cluster_support import connected, scenario, until
+from tests.inspection import kv_deadline_ms
 from tests.scenarios import FAST
 
 pytestmark = pytest.mark.processes
@@ -38,7 +39,7 @@ asyncio.run(main())
 
 
 def years_left(host, key):
-    return round((host.machine.kv_deadline_ms(key) - host.group.time.now_ms()) / 1000 / YEAR_S, 4)
+    return round((kv_deadline_ms(host.machine, key) - host.group.time.now_ms()) / 1000 / YEAR_S, 4)
 
 
 @scenario
@@ -46,7 +47,7 @@ async def test_a_ttl_counts_from_the_time_of_the_host():
     async with connected() as (host, client):
         before_ms = host.group.time.now_ms()
         await client.kv.put("put", 1, ttl=YEAR_S)
-        assert host.machine.kv_deadline_ms("put") >= before_ms + 1000 * YEAR_S
+        assert kv_deadline_ms(host.machine, "put") >= before_ms + 1000 * YEAR_S
         await client.kv.cas("cas", 1, version=0, ttl=YEAR_S, retry=2)
         await client.kv.increment("increment", ttl=YEAR_S)
         await client.kv.txn(quorate.Then(quorate.put("txn", 1, ttl=YEAR_S)), request_id="r")
@@ -74,14 +75,14 @@ async def test_a_released_client_keeps_the_ttl_of_a_key_that_it_updates(tmp_path
         pytest.skip("commit c28c9a2 is not in this clone")
     async with connected() as (host, _):
         await host.kv.put("k", 1, ttl=YEAR_S)
-        deadline_ms = host.machine.kv_deadline_ms("k")
+        deadline_ms = kv_deadline_ms(host.machine, "k")
         child = await asyncio.create_subprocess_exec(
             *(sys.executable, "-c", RELEASED_CLIENT, host.admin_address),
             cwd=tmp_path,
             env={**os.environ, "PYTHONPATH": str(tmp_path)},
         )
         assert await child.wait() == 0
-        assert host.machine.kv_deadline_ms("k") == deadline_ms
+        assert kv_deadline_ms(host.machine, "k") == deadline_ms
         await until(lambda: host.machine.kv_get("leased") is None)
 
 
@@ -93,7 +94,7 @@ async def test_deadlines_survive_a_disaster(tmp_path: Path, way):
         await a.kv.put("long", 1, ttl=YEAR_S)
         await a.kv.put("short", 1, ttl=2)
         await a.backup(tmp_path / "backup")
-        deadline_ms, ms = a.machine.kv_deadline_ms("long"), a.machine.time.ms
+        deadline_ms, ms = kv_deadline_ms(a.machine, "long"), a.machine.time.ms
     folder = tmp_path / "old" / "a"
     if way == "restore":
         shutil.rmtree(folder)
@@ -103,4 +104,4 @@ async def test_deadlines_survive_a_disaster(tmp_path: Path, way):
     async with quorate.Host("a", data=folder, **FAST) as a:
         await a.ready(60)
         await until(lambda: a.machine.kv_get("short") is None)
-        assert a.machine.kv_deadline_ms("long") == deadline_ms and a.group.time.now_ms() > ms
+        assert kv_deadline_ms(a.machine, "long") == deadline_ms and a.group.time.now_ms() > ms

@@ -31,6 +31,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import StorageFailed
 from quorate.core.wire.ports import free_addresses
 from tests.hosts.host.conftest import changed
+from tests.inspection import kv_count
 from tests.scenarios import FAST, run_real, run_scenario
 
 pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run_real)]
@@ -107,7 +108,7 @@ async def test_the_death_of_the_leader_loses_and_doubles_nothing() -> None:
             assert {row.version for row in rows} == {1}, "applied once each"
         back = await cluster.restart(leader.id)
         await back.ready()
-        assert back.machine.kv_count() == sum(map(len, acked))
+        assert kv_count(back.machine) == sum(map(len, acked))
 
 
 @pytest.mark.runner(run=run_scenario)

@@ -14,6 +14,7 @@ from quorate.hosts.queues import jobs, waits
 from quorate.hosts.queues.writes import Writes
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import now
+from tests.inspection import exposition
 from tests.scenarios import FAST
 
 
@@ -123,5 +124,5 @@ async def test_the_figures_of_many_queues_are_read_and_rendered_in_pages(monkeyp
             queues = (await mine.gather_for(host.statistics))["agents"]["queues"]
         assert max(call.args[2] for call in read.call_args_list) == 2 and len(queues) == 5
         paged = (await metrics._queue_exposition(queues, "a", "all")).splitlines()
-        whole = metrics.exposition(host, names="all").splitlines()
+        whole = exposition(host, names="all").splitlines()
         assert paged == [line for line in whole if b"quorate_agents_queues_" in line]

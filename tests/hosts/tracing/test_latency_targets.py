@@ -6,16 +6,16 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 import quorate
-from quorate.hosts.admin import metrics
 from quorate.hosts.agents.health.latency_targets import Window
 from quorate.hosts.model.timing import Timing
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.tracing.witness import Witness
+from tests.inspection import exposition
 from tests.scenarios import run_scenario
 
 
 def scraped(host, method):
-    text = metrics.exposition(host).decode()
+    text = exposition(host).decode()
     return {
         sample.labels.get("le", sample.name.removeprefix("quorate_method_")): sample.value
         for family in text_string_to_metric_families(text)

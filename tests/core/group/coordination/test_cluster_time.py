@@ -17,6 +17,7 @@ from quorate.core.version import COMMAND_VERSION
 from quorate.hosts.runtime import runtime
 from quorate.hosts.runtime.runtime import Runtime
 from tests.hosts.agents.runs.hosts import pause
+from tests.inspection import kv_deadline_ms
 from tests.scenarios import FAST, run_scenario
 
 DAY_S = 24 * 3600
@@ -211,7 +212,7 @@ def test_a_new_member_gets_time_and_deadlines_from_a_snapshot(monkeypatch):
         await cluster.ready()
         assert installed == ["c"]
         await (await cluster.leader()).transfer_leadership("c")
-        assert c.machine.kv_deadline_ms("k") == a.machine.kv_deadline_ms("k")
+        assert kv_deadline_ms(c.machine, "k") == kv_deadline_ms(a.machine, "k")
         await pause(15.5)
         assert await keys(cluster) == ["other"]
         assert len({host.machine.digest_at(a.machine.applied_index - 1) for host in (a, c)}) == 1

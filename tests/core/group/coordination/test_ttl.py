@@ -9,6 +9,7 @@ from quorate import Then, put
 from quorate.core.machine.limits import EXPIRED_KEYS_MAX
 from tests.core.group.coordination.support import on_three
 from tests.hosts.agents.runs.hosts import pause
+from tests.inspection import kv_deadline_ms
 
 
 @on_three
@@ -96,7 +97,7 @@ async def test_an_update_keeps_the_expiry_of_a_key_that_was_created_again(cluste
         await a.kv.put("k", 1, ttl=first)
         again = a.kv.txn(Then(quorate.delete("k"), put("k", 10, ttl=second)))
         assert (await asyncio.gather(again, a.kv.increment("k")))[1] == 11
-        deadline_ms = a.machine.kv_deadline_ms("k")
+        deadline_ms = kv_deadline_ms(a.machine, "k")
         assert (deadline_ms and round((deadline_ms - a.group.time.now_ms()) / 1000)) == second
 
 
