@@ -16,8 +16,9 @@ if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client
 
 LOCKS = 5
-TTL_S = 1.5
-BELIEVES_MAX = 200
+TTL_S = 3.0
+"""Long enough that an election does not hide an early expiry."""
+BELIEVES_MAX = 400
 BELIEVE_S = 0.02
 KEYS = 24
 STORE = "removing"
