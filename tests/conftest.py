@@ -57,4 +57,5 @@ def pytest_runtest_logstart():
     # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
     # pile up. Freezing the survivors limits the next collection to one test's objects.
     gc.collect()
+    gc.collect()  # the cleanup code of a coroutine can revive its cycle once
     gc.freeze()
