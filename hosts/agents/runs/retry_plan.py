@@ -38,23 +38,20 @@ def unhandled_failures(
         rows: The rows of the run.
         raised: The rows to which the run's exception could be traced.
         position: The number of the last result that the body received.
-        handled: If nothing was traced: failures up to this number are known to be handled.
+        handled: Failures up to this number are known to be handled.
     """
-    results = [row for name, row in rows.items() if kind_of(name)]
-    if raised:
-        handled = min(position, *raised)
-    else:  # a failure after which the body asked for something else was handled
-        later = (
-            row.number * (row.error is None) if row.asked < 0 else row.asked for row in results
-        )
-        handled = min(position, max((handled, *later)))
-    followed = {row.before for name, row in rows.items() if kind_of(name)}
-    found = {
+    results = {name: row for name, row in rows.items() if kind_of(name)}
+    # A failure was handled if the body asked for something else after it.
+    for row in results.values():
+        handled = max(handled, row.number * (row.error is None) if row.asked < 0 else row.asked)
+    handled = min(position, max(handled, min(raised, default=0)))
+    followed = {row.before for row in results.values()}
+    unhandled = {
         row.number
-        for name, row in rows.items()
-        if kind_of(name) and row.error is not None and row.number > handled and name not in followed
+        for name, row in results.items()
+        if row.error is not None and row.number > handled and name not in followed
     }
-    return sorted({*found, *raised})
+    return sorted({*unhandled, *raised})
 
 
 def retry_writes(

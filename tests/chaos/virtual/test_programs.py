@@ -38,6 +38,11 @@ def test_every_program_holds(first, monkeypatch):
         assert counts[name], f"the batches have no {name}"
 
 
+def test_a_retry_keeps_the_failures_that_program_81072_collected():
+    verdicts = run_batch(81072 // simulation.BATCH, Options())
+    assert [verdict.report for verdict in verdicts if verdict.violations] == []
+
+
 def test_every_promise_has_an_injected_bug():
     assert {plant.promise for plant in PROGRAM_MUTANTS.values()} == set(PROMISES)
 

@@ -122,6 +122,9 @@ class Body:
         self._sections: Counter[str] = Counter()
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
+        self._task_failures: dict[object, set[int]] = {}
+        """The rows whose results have ended tasks, by `BodyTask.siblings`."""
+        self.sequencer.scheduler.on_task_error = self._on_task_error
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
 
@@ -190,7 +193,15 @@ class Body:
         if ahead and not self.sequencer.cancelled:
             why = f"{type(error).__name__}: {text_of(error)[:300]}"
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
-        return Outcome(error=error, causes=tuple(self._causes(error, set())))
+        causes = set(self._causes(error, set()))
+        for numbers in self._task_failures.values():  # `gather` raises only the first of them
+            if first := min(numbers & causes, default=0):
+                causes |= {number for number in numbers if number > first}
+        return Outcome(error=error, causes=tuple(causes))
+
+    def _on_task_error(self, siblings: object, error: BaseException) -> None:
+        for number in self._causes(error, set()):
+            self._task_failures.setdefault(siblings, set()).add(number)
 
     def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int, None, None]:
         """Yield the numbers of the rows whose results led to this exception."""
@@ -202,8 +213,9 @@ class Body:
             if type(error) is TimeoutError and self.sequencer.last_timeout:
                 yield self.sequencer.last_timeout
                 return
-            for one in _leaves(error):
-                yield from self._causes(one, seen)
+            if members := [row for leaf in _leaves(error) for row in self._causes(leaf, seen)]:
+                yield from members
+                return
             error = error.__cause__ or error.__context__
 
     # --- requests ---------------------------------------------------------------------------------

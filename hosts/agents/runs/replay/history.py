@@ -68,6 +68,12 @@ class History:
         }
         """Steps that are done again after their undo, with the numbers that they had at first."""
         self._redoing: list[tuple[int, str, Request]] = []
+        old = (row for row in reversed(self.rows.values()) if row.number <= self.retried)
+        self._repeated = {row.before: row.number - 1 for row in old} | self._undone
+        """If `retry()` repeats one of these steps, the rows after its number may depend on it."""
+        self._repeating: list[tuple[int, Request]] = []
+        self.deferred: set[Request] = set()
+        """Receives that must not start yet, because `adopt` may still give them a row."""
         first = min(self._undone.values(), default=self.retried)
         self._floating = {name for name in ended if first < rows[name].number <= self.retried}
         """Results from before `retry()` that must not overtake those steps."""
@@ -123,6 +129,8 @@ class History:
             self._ahead = deque(other for other in self._ahead if other != name)
         elif name in self.unasked:
             self._bind(name, request)
+        elif request.kind == "step" and name in self._repeated:
+            self._repeating.append((self._repeated[name], request))
         if name in self._undone and name not in self._floating:
             heapq.heappush(self._redoing, (self._undone[name], name, request))
 
@@ -180,15 +188,23 @@ class History:
             The requests that got the row of a result.
         """
         found: list[Request] = []
-        for request in requests:
+        self.deferred.clear()
+        for request in requests if self.unasked else ():
             if request.recorded is not None:
                 continue
             rows = self._waits.get((request.kind, request.of), {})
             name = next((name for name, row in rows.items() if self._fits(name, row, request)), "")
-            if name:
+            if name and not self.missing and self._is_reserved(self.rows[name]):
+                self.deferred.add(request)
+            elif name:
                 self._bind(name, request)
                 found += [request] if self.rows[name].ended else []
         return found
+
+    def _is_reserved(self, row: StepRow) -> bool:
+        """Whether the task that took a message may ask for it after a step that is repeating."""
+        running = (number for number, step in self._repeating if not step.done())
+        return bool(row.mail) and any(number < row.number <= self.retried for number in running)
 
     def _fits(self, name: str, row: StepRow, request: Request) -> bool:
         timed = row.error is not None or 0 < row.until_ms < FOREVER_MS

@@ -93,6 +93,7 @@ class BodyScheduler:
         self.io_count = self.io_order = 0
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
+        self.on_task_error: Callable[[object, Exception], None] = lambda siblings, error: None
         self._loop = loop
         self._on_io = on_io
         self._on_timer = on_timer
@@ -283,8 +284,10 @@ class BodyScheduler:
             return task.strand if task.strand.belongs_to(self) else None
         return self._by_task.get(task) if isinstance(task, asyncio.Task) else None
 
-    def forget(self, strand: BodyTask) -> None:
+    def forget(self, strand: BodyTask, error: BaseException | None) -> None:
         """The task has ended."""
+        if not isinstance(error, StopIteration) and isinstance(error, Exception):
+            self.on_task_error(strand.siblings, error)
         self._strands.pop(strand, None)
         strand.task = strand.waits_on = None
         if strand.did_io:
@@ -301,6 +304,7 @@ class BodyScheduler:
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
         strand = BodyTask(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
         strand.cleans_up |= sys.exception() is not None
+        strand.siblings = parent.id, id(sys.exception())
         strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
             self._unordered.setdefault(unordered, []).append(strand)

@@ -240,7 +240,7 @@ class Sequencer:
             self.end(self._last)
             return False
         found = history.take()
-        if found is None and history.unasked and (adopted := history.adopt(self._new)):
+        if found is None and (adopted := history.adopt(self._new)):
             for request in adopted:
                 request.on_cancel = None
                 del self._new[request]
@@ -292,7 +292,8 @@ class Sequencer:
         starts: list[Request] = []
         if self._expired is None or self._expired.done():
             for request in self._new:
-                starts.append(request)
+                if request not in self._history.deferred:
+                    starts.append(request)
                 if request.is_expired:
                     break
         return starts

@@ -53,7 +53,7 @@ class Scheduler(Protocol):
     starting: BodyTask | None
 
     def defer(self, strand: BodyTask, /) -> asyncio.Future[None]: ...
-    def forget(self, strand: BodyTask, /) -> None: ...
+    def forget(self, strand: BodyTask, error: BaseException | None, /) -> None: ...
     def strand_of(self, task: object, /) -> BodyTask | None: ...
 
 
@@ -65,6 +65,8 @@ class BodyTask(Coroutine[Any, Any, Any]):
     task: asyncio.Task[Any] | None = None
     cleans_up = False
     """It was created while an exception was being handled."""
+    siblings = 0, 0
+    """The same for the tasks that one task creates while it handles the same exception, or none."""
     waits_for_own_event = False
     """It does nothing but wait for an event that only the body can set."""
     race = 0
@@ -123,7 +125,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
     def __next__(self) -> Any:
         scheduler = self._scheduler
         if self.is_abandoned:
-            scheduler.forget(self)
+            scheduler.forget(self, None)
             with suppress(BaseException):
                 self.coroutine.close()
             raise asyncio.CancelledError
@@ -139,8 +141,8 @@ class BodyTask(Coroutine[Any, Any, Any]):
         try:
             coroutine = self.coroutine
             self.waits_on = coroutine.send(None) if error is None else coroutine.throw(error)
-        except BaseException:
-            scheduler.forget(self)
+        except BaseException as ending:
+            scheduler.forget(self, ending)
             raise
         finally:
             scheduler.current = outer

@@ -1,0 +1,126 @@
+"""What `retry()` repeats and what it keeps when a body has several tasks."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+import quorate
+from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.agents.runs.scripted import EFFECTS, do, fail, stage, step, take_back
+
+
+def fails_once(name, seconds=0.0):
+    async def call():
+        await (do if f"{name} failed" in EFFECTS else fail)(name, seconds)
+
+    return quorate.step(name, call)
+
+
+async def retried(body):
+    """Let the body fail, retry it once, and return the effects of the retry."""
+    EFFECTS.clear()
+    async with stage(1) as one:
+        await one.start(body, wait_s=10)
+        assert one.run.status == "failed"
+        before = len(EFFECTS)
+        await one.run.retry()
+        await one.run
+        return EFFECTS[before:]
+
+
+async def test_a_handled_failure_stays_if_a_task_group_fails_in_its_handler():
+    async def body(_):
+        try:
+            await fails_once("card")
+        except ConnectionError:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fails_once("bank"))
+
+    assert await retried(body) == ["bank"]
+
+
+async def test_a_failure_that_another_task_collected_during_the_cleanup_stays():
+    async def ship():
+        try:
+            await fails_once("ship")
+        except ConnectionError:
+            await step("apologise", 3)
+            raise
+
+    async def notify():
+        await asyncio.gather(fails_once("mail", 1), return_exceptions=True)
+        await step("log")
+
+    assert await retried(lambda _: asyncio.gather(ship(), notify())) == ["ship"]
+
+
+@pytest.mark.parametrize("collects", [False, True])
+async def test_one_retry_repeats_all_failures_of_the_gather_that_ended_the_run(collects):
+    async def body(_):
+        try:
+            parts = fails_once("tea"), fails_once("jam", 1)
+            for error in await asyncio.gather(*parts, return_exceptions=collects):
+                if error:
+                    raise error
+        except ConnectionError:
+            await step("apologise", 3)
+            await step("log")
+            raise
+
+    assert await retried(body) == ["tea", "jam"]
+
+
+@pytest.mark.parametrize("replays", [False, True])
+@pytest.mark.parametrize("repeated", ["undone", "failed"])
+async def test_a_message_stays_with_its_receive_while_an_earlier_step_repeats(repeated, replays):
+    received = {}
+
+    async def first():
+        try:
+            work = do if repeated == "undone" else fail
+            await quorate.step("book", work, "book", 2, undo=take_back)
+        finally:
+            received["first"] = await quorate.receive("item")
+        await fails_once("ship")
+
+    async def second():
+        await step("prepare", 0 if received else 100)
+        received["second"] = await quorate.receive("item")
+
+    EFFECTS.clear()
+    async with stage(1) as one:
+        await one.start(lambda _: asyncio.gather(first(), second()), wait_s=1)
+        await one.run.send("item", "tea")
+        await pause(5)
+        await one.run.retry()
+        await one.run.send("item", "jam")
+        await pause(1)
+        if replays:
+            await one.replay()
+        with suppress(ConnectionError):
+            await one.run
+    assert received["first"] == "tea"
+    assert received.get("second") == ("jam" if repeated == "undone" else None)
+
+
+async def test_a_message_goes_to_another_receive_if_the_retry_takes_another_path():
+    async def first():
+        await step("book", 2, undo=take_back)
+        try:
+            await fails_once("ship")
+        except ConnectionError:
+            await quorate.receive("item")
+            raise
+
+    async def second():
+        await step("prepare", 0 if "ship failed" in EFFECTS else 100)
+        return await quorate.receive("item")
+
+    EFFECTS.clear()
+    async with stage(1) as one:
+        await one.start(lambda _: asyncio.gather(first(), second()), wait_s=1)
+        await one.run.send("item", "tea")
+        await pause(5)
+        await one.run.retry()
+        assert await one.run == [None, "tea"]
