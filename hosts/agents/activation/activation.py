@@ -120,6 +120,7 @@ class Activation:
         "_arrivals",
         "_backlog",
         "_may_act",
+        "_move_decided",
         "_pace",
         "_pump",
         "_still",
@@ -208,6 +209,7 @@ class Activation:
         """Measures the event loop time that its turns use, when that is needed."""
         self.last_active = host.now()
         self._may_act = host.may_act
+        self._move_decided: asyncio.Event | None = None
         self._pace = host.pace
         self.at_gate = 0
         """How many of its tasks wait at the gate. They pass in order."""
@@ -255,6 +257,8 @@ class Activation:
     def become(self, happening: LifecycleEvent) -> None:
         """Change the status. All status changes go through this method."""
         self.status = next_status(self.status, happening)
+        if not self.alive:
+            self.take_back()  # wakes `wait_holds`
 
     def take(self, record: AgentRecord) -> None:
         """Adopt a changed binding that still names this host and the same lease."""
@@ -499,7 +503,7 @@ class Activation:
         if guard is not None:
             await guard.admit()
             await guard.start()
-        await self._until_it_holds()
+        await self.wait_holds()
         self.agent.__init__()
         overrides = self.cls.overrides
         if self.restored is not None:
@@ -536,19 +540,21 @@ class Activation:
         message.work = run
         failed: list[BaseException] = []
         message.on_end = lambda error: None if error is None else failed.append(error)
-        await self._until_it_holds()
+        await self.wait_holds()
         await self._exclusive(message, None, self.host.now(), marks)
         if failed:
             self.start_counts = any(counts(turn, failed[0]) for turn in turns)
             raise failed[0]
 
-    async def _until_it_holds(self) -> None:
-        """Wait until the host may act. Activation takes time, so the lease may have lapsed."""
+    async def wait_holds(self) -> None:
+        """Wait while another host may have the agent. Raises `Fenced` if it has left."""
         host = self.host
         while not self.holds:
             until = host.now() + WAIT_S
-            if not await host.wait_valid(until, lambda: self.alive) and host.now() < until:
-                raise Fenced(f"agent {self.name!r} left this host before its activation finished")
+            if self._move_decided is not None and self.alive:
+                await self._move_decided.wait()
+            elif not await host.wait_valid(until, lambda: self.alive) and host.now() < until:
+                raise Fenced(f"agent {self.name!r} left this host")
 
     # --- turns ------------------------------------------------------------------------------------
 
@@ -879,10 +885,14 @@ class Activation:
         The target host may learn of that binding before this host does.
         """
         self._may_act = _never
+        self._move_decided = self._move_decided or asyncio.Event()
 
     def take_back(self) -> None:
         """Undo `give_away`, once the new binding has certainly failed or the lease is lost."""
         self._may_act = self.host.may_act
+        if self._move_decided is not None:
+            self._move_decided.set()
+            self._move_decided = None
 
     @property
     def collects(self) -> bool:
