@@ -19,6 +19,26 @@ SOAK = bool(os.environ.get("QUORATE_SOAK"))
 BATCHES = 100 if SOAK else 4
 SMALL_BATCH = 10
 SEEDS_PER_MUTANT_MAX = 1000
+FIRST_SEEDS = {
+    "last-step-forgotten": 10,
+    "results-as-asked": 10,
+    "cancelled-receive-takes-message": 90,
+    "undo-only-seen-results": 130,
+    "undo-oldest-first": 10,
+    "same-key-after-undo": 10,
+    "child-outlives-parent": 20,
+    "detached-child-cancelled": 10,
+    "failed-child-not-retried": 40,
+    "no-steps-in-finally": 320,
+    "recorded-deadline-is-over": 30,
+    "concurrency-is-a-change": 10,
+    "expired-timeout-not-recorded": 60,
+    "unloaded-while-waiting-for-event": 30,
+    "late-message-lost": 10,
+    "warning-in-every-replay": 80,
+    "continuation-never-starts": 60,
+}
+"""The first seed of a small batch that is known to find the bug, unless that is 0."""
 
 
 def test_the_quick_batches_cover_one_three_and_five_hosts():
@@ -51,9 +71,10 @@ def test_every_promise_has_an_injected_bug():
 def test_the_injected_bug_is_found(plant, monkeypatch):
     monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)  # the search stops sooner
     options, promise = Options(plant=plant, hosts=1), PROGRAM_MUTANTS[plant].promise
+    first, batches = FIRST_SEEDS.get(plant, 0) // SMALL_BATCH, SEEDS_PER_MUTANT_MAX // SMALL_BATCH
     assert any(
         violation.promise == promise
-        for batch in range(SEEDS_PER_MUTANT_MAX // SMALL_BATCH)
+        for batch in (*range(first, batches), *range(first))
         for verdict in run_batch(batch, options)
         for violation in verdict.violations
     )
