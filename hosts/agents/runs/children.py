@@ -145,9 +145,11 @@ class Children:
         with self._context.error_log.retries(what) as failed:
             while self.activation.alive:
                 try:
-                    if not self.activation.holds:
-                        await asyncio.sleep(AGAIN_S)
-                    elif await attempt():
+                    await self.activation.wait_holds()
+                except Fenced:
+                    break  # an earlier attempt may have been applied
+                try:
+                    if await attempt():
                         return
                 except Unavailable as error:
                     failed(error)

@@ -43,7 +43,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 AGAIN_S: Final = 0.1
-CHECK_S: Final = 5.0
 KEPT_ATTEMPTS_MAX: Final = 10
 """How many failed attempts of a step its timeline shows."""
 ATTEMPT_ERROR_CHARS_MAX: Final = 200
@@ -367,12 +366,7 @@ class StepWork:
 
     async def _until_sure(self) -> None:
         """Wait while another host may have the agent. Raises `Fenced`."""
-        activation = self._activation
-        while not activation.holds:
-            self._check_here()
-            if activation.collects:  # the lease is valid, so `wait_valid` would not wait
-                await asyncio.sleep(AGAIN_S)
-            await activation.host.wait_valid(self._now() + CHECK_S, lambda: activation.alive)
+        await self._activation.wait_holds()
 
     def _check_here(self) -> None:
         if not self._activation.alive:

@@ -65,7 +65,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
     task: asyncio.Task[Any] | None = None
     cleans_up = False
     """It was created while an exception was being handled."""
-    siblings = 0, 0
+    siblings: object = None
     """The same for the tasks that one task creates while it handles the same exception, or none."""
     waits_for_own_event = False
     """It does nothing but wait for an event that only the body can set."""
