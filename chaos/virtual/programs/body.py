@@ -137,6 +137,7 @@ class Interpreter(Recorder):
             case Patch(label, old, new, since):
                 name = f"{self._history.run_id}/{label}"
                 is_new = self._execution.number >= since and quorate.patched(name)
+                self._patch_of[old.label] = self._patch_of[new.label] = label
                 await self._step(task, new if is_new else old)
             case Try(kind="finally"):
                 await self._try_finally(task, node)

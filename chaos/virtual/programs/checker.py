@@ -121,7 +121,9 @@ def _is_taken_back(history: History, one: Execution, later: Execution) -> bool:
     if first.startswith("returned"):  # the timeout of the last message is not an observation
         missed_it = bool(history.sent[LATE]) and not one.received[LATE]
         return missed_it and second == "raised CancelledError"
-    return is_last and first.endswith("timed out") and " = " in second
+    # A sleep in another task is a timeout too, if it ends the run and thus cancels a receive.
+    is_cut_off = first.startswith("r") and first.endswith("CancelledError") and not one.saw_cancel
+    return is_last and (first.endswith("timed out") or is_cut_off) and " = " in second
 
 
 def _messages(history: History) -> Iterator[str]:

@@ -35,6 +35,8 @@ class Recorder:
     def __init__(self, history: History, round_: int) -> None:
         self._history = history
         self._execution = history.begin_execution(round_)
+        self._patch_of: dict[str, str] = {}
+        """The patch of a step. Its branch is not final if it is cancelled before it starts."""
         self._failures: dict[BaseException, Result] = {}
         start = history.waits[0, 0, "start"]
         if start.ended_at is None:
@@ -91,7 +93,7 @@ class Recorder:
         except (Exception, asyncio.CancelledError) as error:
             if is_io and self._repeats_a_failure():
                 execution.closed = True  # it was replayed only to find the undo functions
-            self._observe(task, f"{label} raised {describe(error)}")
+            self._observe(task, f"{self._patch_of.get(label, label)} raised {describe(error)}")
             if not execution.closed and not all(map(_is_planned, _leaves(error))):
                 promise = "unchanged" if isinstance(error, StepsChanged) else "outcome"
                 history.violated(promise, f"{label} raised {error!r:.300}")
