@@ -58,8 +58,9 @@ def test_every_program_holds(first, monkeypatch):
         assert counts[name], f"the batches have no {name}"
 
 
-def test_a_retry_keeps_the_failures_that_program_81072_collected():
-    verdicts = run_batch(81072 // simulation.BATCH, Options())
+@pytest.mark.parametrize("seed", [81072, 83542, 84181, 85387])
+def test_a_program_that_once_failed_holds(seed):
+    verdicts = run_batch(seed // simulation.BATCH, Options())
     assert [verdict.report for verdict in verdicts if verdict.violations] == []
 
 

@@ -213,7 +213,9 @@ class History:
         same_point = row.before == request.origin.before or row.version < self._version
         if name not in self._postponed:
             reached = name in self.missing if row.ended else not self._ahead
-            return reached and same_point and not self.is_strict(row)
+            # `retry()` can move a wait to another task, where it keeps its duration.
+            is_other = self.precedes_retry(row) and row.seconds != request.seconds
+            return reached and same_point and not (self.is_strict(row) or is_other)
         if request.kind == "timer":
             return same_point and row.code != self._code
         # Otherwise its message would be lost.

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.scripted import EFFECTS, do, fail, stage, step, take_back
+from tests.hosts.agents.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
 
 
 def fails_once(name, seconds=0.0):
@@ -124,3 +124,13 @@ async def test_a_message_goes_to_another_receive_if_the_retry_takes_another_path
         await pause(5)
         await one.run.retry()
         assert await one.run == [None, "tea"]
+
+
+async def test_a_timeout_around_real_io_does_not_take_the_result_of_a_later_sleep():
+    async def body(_):
+        async with asyncio.timeout(60):
+            await real_io(2)
+        await asyncio.sleep(1)
+        await fails_once("ship")
+
+    assert await retried(body) == ["ship"]
