@@ -220,15 +220,15 @@ class Overtaken(Outbox):
 class HandsOnTwice(Inbox):
     """Pending messages are forwarded to the new host twice."""
 
-    def hand_on(self, name: str, host: str, epoch: int, messages: list[Message]) -> None:
-        super().hand_on(name, host, epoch, [*messages, *messages])
+    def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
+        super().hand_on(former, record, [*messages, *messages])
 
 
 class HandsOnNothing(Inbox):
     """Pending messages are dropped."""
 
-    def hand_on(self, name: str, host: str, epoch: int, messages: list[Message]) -> None:
-        super().hand_on(name, host, epoch, [])
+    def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
+        super().hand_on(former, record, [])
 
 
 class ActivatesEarly(MigrationTarget):

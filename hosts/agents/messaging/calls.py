@@ -288,6 +288,7 @@ class Calls:
         ):
             try:
                 activation.accept(message)
+                activation.heard[self.finder.process] = self.finder.last_id
                 self._counts["at_once"] += 1
                 return
             except Fenced:

@@ -7,19 +7,21 @@ be in flight on it. The flush ends where the route does not lead to a later epoc
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 
+
+@dataclass(slots=True)
 class Forward:
     """The forwarding entry of one agent."""
 
-    __slots__ = ("epoch", "host", "origins", "until")
-
-    def __init__(self, host: str, epoch: int, until: float) -> None:
-        self.host = host
-        self.epoch = epoch
-        """The epoch of its binding to `host`."""
-        self.until = until
-        self.origins: dict[str, int] = {}
-        """Sending host -> the number of its last forwarded message."""
+    host: str
+    epoch: int
+    """The epoch of its binding to `host`."""
+    former_epoch: int
+    """The epoch under which it ran here."""
+    until: float
+    origins: dict[str, int] = field(default_factory=dict[str, int])
+    """Sending host -> the number of its last forwarded message."""
 
 
 class Forwards:
@@ -34,20 +36,21 @@ class Forwards:
     def __len__(self) -> int:
         return len(self._by_name)
 
-    def put(self, name: str, host: str, epoch: int, until: float) -> None:
+    def put(self, name: str, host: str, epoch: int, former_epoch: int, until: float) -> None:
         """Record that the agent moved to `host` under this epoch."""
-        self._by_name[name] = Forward(host, epoch, until)
+        self._by_name[name] = Forward(host, epoch, former_epoch, until)
 
     def of_message(self, name: str, epoch: int, present_epoch: int) -> Forward | None:
         """Return the entry for a message that was sent under `epoch`.
 
         Returns None if the agent did not move away, or has been placed again since. `present_epoch`
-        is that of its binding as known here, or 0 if it is dead.
+        is that of its binding as known here, or 0 if it is dead. Nor is a message for an even
+        earlier epoch forwarded.
         """
         found = self._by_name.get(name)
         if found is None or epoch > found.epoch or not 0 < present_epoch <= found.epoch:
             return None
-        return found
+        return None if 0 < epoch < found.former_epoch else found
 
     def of_flush(self, name: str, epoch: int) -> Forward | None:
         """Return the entry for a flush that was routed to `epoch` (0 if from its sender)."""

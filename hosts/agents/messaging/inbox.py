@@ -3,6 +3,9 @@
 Invariants: a message is accepted only if this host certainly runs its agent, and its sender's
 activation is not known to have ended. Otherwise it is returned unchanged, or forwarded to where the
 agent moved. A malformed envelope closes its connection.
+
+An activation knows only the order of its own messages. A message that has missed a whole activation
+is therefore returned, because only its sender knows whether later ones have overtaken it.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.names import home_of
 
 if TYPE_CHECKING:
+    from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
@@ -173,7 +177,7 @@ class Inbox:
                 origin, parts, Moved("an earlier message from this sender was returned")
             )
             return
-        if activation is None and self.forwards:
+        if activation is None and self.forwards and not hops:
             record = self._directory.lookup(target)
             present = 0 if record is None else record.epoch
             forward = self.forwards.of_message(target, epoch, present)
@@ -193,6 +197,8 @@ class Inbox:
                 raise Fenced(f"host {self._host_id!r} cannot be sure that it runs {target!r}")
             elif epoch > activation.epoch:
                 raise Moved(f"agent {target!r} is now bound to another host")
+            if 0 < epoch < activation.epoch and not activation.degraded:
+                raise Moved(f"agent {target!r} was placed again after the message was sent")
             if self.forwards:
                 # Forwarded messages would arrive after this one.
                 for other, last in self.forwards.come_home(target).items():
@@ -324,9 +330,10 @@ class Inbox:
 
     # --- forwarding -------------------------------------------------------------------------------
 
-    def hand_on(self, name: str, host: str, epoch: int, messages: list[Message]) -> None:
+    def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
         """Forward these messages, and any later ones, in order to the agent's new host."""
-        self.forwards.put(name, host, epoch, self._clock() + FORWARD_S)
+        name, host, epoch = record.name, record.host, record.epoch
+        self.forwards.put(name, host, epoch, former.epoch, self._clock() + FORWARD_S)
         for message in messages:
             self._hand_on(name, host, epoch, message)
         for parts in self._flushes.pop(name, ()):

@@ -15,11 +15,10 @@ from quorate.hosts.model.message import Message
 class Route:
     """The destination of this host's messages to one agent, and counts of unconfirmed messages."""
 
-    __slots__ = ("asks", "epoch", "host", "tells", "tells_seen", "used_at")
+    __slots__ = ("asks", "host", "tells", "tells_seen", "used_at")
 
-    def __init__(self, host: str, epoch: int) -> None:
+    def __init__(self, host: str) -> None:
         self.host = host
-        self.epoch = epoch
         self.asks = 0
         """The number of unanswered asks."""
         self.tells = 0

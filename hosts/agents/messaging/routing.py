@@ -84,7 +84,11 @@ class MessageRouter:
         self._stand_in = stand_in
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
-        self._next_id = context.group.rng.getrandbits(30) << wire.RUN_SHIFT
+        self.last_id = context.group.rng.getrandbits(30) << wire.RUN_SHIFT
+        self.process = self._host_id, self.last_id >> wire.RUN_SHIFT
+        """This sender's key in `Activation.heard`. Local messages update it too, because an earlier
+        message can still return from a paused host after its agent has moved here.
+        """
         self.pending: dict[int, OutgoingMessage] = {}
         """Asks that were sent to other hosts, by number."""
         self.routes: dict[str, Route] = {}
@@ -117,8 +121,8 @@ class MessageRouter:
 
     def send_to(self, target: str, host: str, epoch: int, message: Message) -> None:
         """Send a message to the host that is believed to run the agent."""
-        self._next_id += 1
-        message.id = self._next_id
+        self.last_id += 1
+        message.id = self.last_id
         route = self.routes.get(target)
         if host == self._host_id:
             if route is not None and route.quiet:
@@ -130,21 +134,23 @@ class MessageRouter:
                 self._outbox.to_self(wire.of_message(message, sender, target, 0, self._clock()))
                 return
             try:
-                self._activation_for(target, 0).accept(message)
+                activation = self._activation_for(target, 0)
+                activation.accept(message)
+                activation.heard[self.process] = message.id
             except (Moved, Fenced):
                 self.came_back(target, message)
             except QuorateError as error:
                 self.end_badly(target, message, error)
             return
         if route is None or route.host != host:
-            route = self.routes[target] = Route(host, epoch)
-        self._remote(target, route, message)
+            route = self.routes[target] = Route(host)
+        self._remote(target, route, epoch, message)
 
-    def _remote(self, target: str, route: Route, message: Message) -> None:
+    def _remote(self, target: str, route: Route, epoch: int, message: Message) -> None:
         """Add a message to the batch for the route's host."""
         try:
             sender = message.sender or self._program
-            parts = wire.of_message(message, sender, target, route.epoch, self._clock())
+            parts = wire.of_message(message, sender, target, epoch, self._clock())
             is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
             if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
                 raise wire.too_new(target, message.method, route.host)
@@ -202,8 +208,8 @@ class MessageRouter:
         if peer:
             hold.returned_by[peer] = hold.closed[peer] = None
         else:  # returned locally, so already in order
-            self._next_id += 1
-            message.id = self._next_id
+            self.last_id += 1
+            message.id = self.last_id
         if hint[1] > hold.hint[1]:
             hold.hint = hint
         message.times_back += 1
@@ -252,7 +258,7 @@ class MessageRouter:
                 if self.holds.get(target) is hold:
                     del self.holds[target]
                 for closed in hold.closed and {**hold.closed, host: None}:
-                    self._flushes.open(target, closed, self._next_id)
+                    self._flushes.open(target, closed, self.last_id)
                 for message in hold.take():
                     if self.holds.get(target) is None:
                         self.send_to(target, host, epoch, message)
@@ -354,7 +360,7 @@ class MessageRouter:
         self._counts["flushes"] += len(old_routes)
         answered = await asyncio.gather(*(self._flushes.ask(target, host) for host in old_routes))
         if not all(answered):
-            self._overtaken[target] = self._next_id
+            self._overtaken[target] = self.last_id
         if self.routes.get(target) is route and route is not None:
             del self.routes[target]
         return len(hold.returned) != back or hold.hint != hint
@@ -364,7 +370,7 @@ class MessageRouter:
         for name, route in list(self.routes.items()):
             if route.host == peer and route.asks == 0:
                 if not route.quiet:
-                    self._overtaken[name] = self._next_id
+                    self._overtaken[name] = self.last_id
                 del self.routes[name]
         self.check_again()
 

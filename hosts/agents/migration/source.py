@@ -375,7 +375,7 @@ class MigrationSource:
         self.vouch(name, former.epoch, record.epoch)
         activation = self.activations.take_away(name)
         waiting = [] if activation is None else activation.drop(LifecycleEvent.MOVED)
-        self.inbox.hand_on(name, record.host, record.epoch, waiting)
+        self.inbox.hand_on(former, record, waiting)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ from quorate.hosts.model.message import Message
 
 
 def test_a_route_is_quiet_when_everything_has_arrived() -> None:
-    route = Route("b", 1)
+    route = Route("b")
     assert route.quiet
     route.asks += 1
     assert not route.quiet
@@ -16,7 +16,7 @@ def test_a_route_is_quiet_when_everything_has_arrived() -> None:
 
 
 def test_a_tell_is_known_to_have_arrived_by_the_answer_to_what_came_after_it() -> None:
-    route = Route("b", 1)
+    route = Route("b")
     route.tells += 1
     assert not route.quiet
     route.asks += 1

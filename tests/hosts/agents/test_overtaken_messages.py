@@ -1,0 +1,73 @@
+"""A message that is delayed on its way to an agent's former host never follows a later one."""
+
+import asyncio
+from itertools import pairwise
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.messaging.inbox import Inbox
+from tests.scenarios import FAST
+
+
+class Notebook(quorate.Agent):
+    consistency = "strong"
+
+    async def append(self, line: str) -> None:
+        await self.state.put("lines", [*await self.read(), line])
+
+    async def read(self) -> list[str]:
+        return await self.state.get("lines", default=[])
+
+
+def delay_envelopes(monkeypatch, sender, receiver):
+    """Hold back the agent messages of one link. Return a function that delivers them."""
+    receive, delayed = Inbox._on_envelope, []
+
+    def hold(inbox, peer, envelope):
+        if (peer, inbox._host_id) == (sender, receiver):
+            delayed.append((inbox, peer, envelope))
+        else:
+            receive(inbox, peer, envelope)
+
+    def deliver():
+        monkeypatch.setattr(Inbox, "_on_envelope", receive)
+        for arguments in delayed:
+            receive(*arguments)
+
+    monkeypatch.setattr(Inbox, "_on_envelope", hold)
+    return deliver
+
+
+@pytest.mark.parametrize("is_overtaken", [True, False])
+@pytest.mark.parametrize(
+    "route", ["b", "c", "bb", "cc", "bc", "cb", "ba", "ca", "bcb", "cbc", "bac"]
+)
+async def test_a_delayed_call_is_refused_only_if_overtaken(monkeypatch, route, is_overtaken):
+    """`route` lists the agent's next hosts. A repeated host stands for a restart."""
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Notebook)
+            await host.agents.ready()
+        agents = cluster.hosts["b"].agents
+        await (await agents.start(Notebook, "notes", hints={"host": "a"})).read()
+        notebook = cluster.hosts["c"].agents.get("notes").options(timeout=30)
+        await notebook.read()
+        deliver = delay_envelopes(monkeypatch, "c", "a")
+        first = asyncio.ensure_future(notebook.append("first"))
+        await agents.move("notes", route[0])
+        await asyncio.sleep(0.1)
+        if is_overtaken:
+            await notebook.append("second")
+        for source, target in pairwise(route):
+            if source == target:
+                engine = cluster.hosts[source].runtime.agents
+                engine.parts.restarts.restart(engine.here["notes"], "a test")
+            else:
+                await agents.move("notes", target)
+        await asyncio.sleep(0.1)
+        deliver()
+        await asyncio.wait([first])
+        assert await notebook.read() == ["second" if is_overtaken else "first"]
+        assert isinstance(first.exception(), quorate.NotCommitted) == is_overtaken
