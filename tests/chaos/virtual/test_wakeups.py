@@ -102,3 +102,17 @@ async def test_an_old_worker_behind_a_large_job_wakes_for_a_small_job_and_for_a_
         take = await waiting(workers.take("q", 0, 30))
     with pytest.raises(quorate.Stopped):
         await asyncio.wait_for(take, STEP_S)
+
+
+async def test_a_large_value_waits_for_an_imminent_switch_but_not_past_its_deadline(monkeypatch):
+    async with VirtualCluster.local(3, **FAST, command_version_max=4) as cluster:
+        leader = await cluster.leader()
+        group = next(host for host in cluster.hosts.values() if host is not leader).group
+        monkeypatch.setattr(group.versions, "why_not", lambda _: "")
+        with pytest.raises(quorate.NotCommitted, match="about to finish"):
+            await asyncio.wait_for(group.large.begin(1), 1)
+        call = await waiting(group.large.begin(60))
+        await asyncio.gather(
+            leader.finalize_upgrade(),
+            result_as_soon_as(lambda: group.machine.command_version == COMMAND_VERSION, call),
+        )

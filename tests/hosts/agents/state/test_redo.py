@@ -92,3 +92,26 @@ async def test_turns_wait_at_the_limit_until_an_owner_returns(monkeypatch: Any) 
         await cluster.restart(others[0])
         await both(agent, numbers.stop)
         assert await shown(agent) == after(*numbers, numbers.stop)
+
+
+@pytest.mark.parametrize("event", ["acknowledges", "goes down"])
+async def test_a_turn_at_the_limit_wakes_for_the_other_owner(event: str, monkeypatch: Any) -> None:
+    async with VirtualCluster.local(2, **FAST) as cluster:
+        place, peer = Place(cluster.hosts["a"]), Place(cluster.hosts["b"])
+        agent = await place.open(await place.start("agent"))
+        await asyncio.sleep(3)
+        monkeypatch.setattr(type(place.plane.replica.incoming), "_acked", lambda *_: None)
+        for number in range(REDO_ENTRIES_MAX):
+            await both(agent, number)
+        turn = asyncio.create_task(both(agent, REDO_ENTRIES_MAX))
+        await asyncio.sleep(0.2)
+        assert place.plane._ack_waiters
+        if event == "acknowledges":
+            monkeypatch.undo()
+            peer.plane.replica.announcements.greet("a")
+        else:  # only for the stores, so that the turn can commit
+            monkeypatch.setattr(redo, "_may_close", lambda _: True)
+            cluster.hosts["a"].runtime.stores.on_peer("b", up=False)
+        await asyncio.sleep(0.03)
+        assert not place.plane._ack_waiters
+        await turn
