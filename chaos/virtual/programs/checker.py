@@ -122,7 +122,10 @@ def _is_taken_back(history: History, one: Execution, later: Execution) -> bool:
         missed_it = bool(history.sent[LATE]) and not one.received[LATE]
         return missed_it and second == "raised CancelledError"
     # A sleep in another task is a timeout too, if it ends the run and thus cancels a receive.
-    is_cut_off = first.startswith("r") and first.endswith("CancelledError") and not one.saw_cancel
+    seen = (decision for decisions in one.decisions.values() for decision in decisions)
+    last = (text for at, text in seen if history.log[at - 1][0] == one.ended_at)
+    expired = not one.saw_cancel and any(text.endswith(("slept", "timed out")) for text in last)
+    is_cut_off = expired and first.startswith("r") and first.endswith(" raised CancelledError")
     return is_last and (first.endswith("timed out") or is_cut_off) and " = " in second
 
 
