@@ -31,6 +31,8 @@ FUTURES: Final = "fs"
 """The variable in which `WAIT` and `AS_COMPLETED` hold their argument."""
 GATHERED: Final = "_children"
 """The attribute in which the future of `gather` holds its arguments."""
+UNRETRIEVED: Final = "_log_traceback"
+"""The attribute of a future that is true while it has an exception that nobody has retrieved."""
 EXPIRED_WAIT: Final = "_cancel_and_wait"
 """The function in which a `wait_for` without time waits for the task that it has cancelled."""
 WRAPPERS: Final = {"wait_for": "fut", EXPIRED_WAIT: "fut", "shield": "inner"}
@@ -100,6 +102,7 @@ def check_asyncio() -> None:
         "timeout(0)": ("call_soon", TIMEOUTS) in _trace(partial(_wait_within, 0)),
         "as_completed": ("create_task", AS_COMPLETED, FUTURES) in _trace(_start_as_completed),
         "gather": hasattr(tasks.gather(asyncio.Future[None]()), GATHERED),
+        "Future": hasattr(asyncio.Future, UNRETRIEVED),
     }
     if changed := [f"asyncio.{name}" for name, is_true in holds.items() if not is_true]:
         raise UsageError(

@@ -21,13 +21,14 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
-from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
+from quorate.hosts.agents.runs.replay.asyncio_internals import UNRETRIEVED, check_asyncio
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.patches import Patches
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
 from quorate.hosts.agents.runs.replay.sequencer import TIMEOUT_MIN_S, Sequencer
+from quorate.hosts.agents.runs.replay.tasks import BodyTask
 from quorate.hosts.agents.runs.result_notes import note_of, read_result, with_note
 from quorate.hosts.agents.runs.rows import (
     ENDING,
@@ -122,8 +123,8 @@ class Body:
         self._sections: Counter[str] = Counter()
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
-        self._task_failures: dict[object, set[int]] = {}
-        """The rows whose results have ended tasks, by `BodyTask.siblings`."""
+        self._task_failures: dict[int, tuple[object, set[object]]] = {}
+        """By row: the last task that its result ended, and the siblings and children of all."""
         self.sequencer.scheduler.on_task_error = self._on_task_error
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
@@ -156,6 +157,7 @@ class Body:
         except BaseException as error:
             if self.sequencer.scheduler.current is None or isinstance(error, KeyboardInterrupt):
                 raise  # the coroutine is being closed, or the process ends
+            self._on_task_error(self.sequencer.scheduler.current, error)
             outcome = self._failure(error)
         self.sequencer.end_if_replayed(outcome)
 
@@ -193,15 +195,20 @@ class Body:
         if ahead and not self.sequencer.cancelled:
             why = f"{type(error).__name__}: {text_of(error)[:300]}"
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
-        causes = set(self._causes(error, set()))
-        for numbers in self._task_failures.values():  # `gather` raises only the first of them
-            if first := min(numbers & causes, default=0):
-                causes |= {number for number in numbers if number > first}
+        # Later failures of other tasks are causes too, if no task got to handle them.
+        causes, abandoned = set(self._causes(error, set())), set[object]()
+        for number, (task, related) in sorted(self._task_failures.items()):
+            is_unseen = abandoned and getattr(task, UNRETRIEVED)
+            if number in causes or related & abandoned or is_unseen:
+                causes.add(number)
+                abandoned |= related
         return Outcome(error=error, causes=tuple(causes))
 
-    def _on_task_error(self, siblings: object, error: BaseException) -> None:
+    def _on_task_error(self, strand: BodyTask, error: BaseException) -> None:
         for number in self._causes(error, set()):
-            self._task_failures.setdefault(siblings, set()).add(number)
+            _, related = self._task_failures.get(number, (None, set[object]()))
+            related |= {strand.siblings, strand.children(None)}
+            self._task_failures[number] = strand.task, related
 
     def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int, None, None]:
         """Yield the numbers of the rows whose results led to this exception."""

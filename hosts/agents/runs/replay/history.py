@@ -73,7 +73,7 @@ class History:
         """If `retry()` repeats one of these steps, the rows after its number may depend on it."""
         self._repeating: list[tuple[int, Request]] = []
         self.deferred: set[Request] = set()
-        """Receives that must not start yet, because `adopt` may still give them a row."""
+        """Receives that start only at their deadline, because `adopt` may still give them a row."""
         first = min(self._undone.values(), default=self.retried)
         self._floating = {name for name in ended if first < rows[name].number <= self.retried}
         """Results from before `retry()` that must not overtake those steps."""

@@ -55,7 +55,7 @@ class Request(asyncio.Future[StepRow]):
     @property
     def due_at(self) -> float:
         """When its seconds are over, counted from this execution's request (monotonic)."""
-        return self.asked_at + (self.seconds or 0.0)
+        return float("inf") if self.seconds is None else self.asked_at + self.seconds
 
     def when(self) -> float:
         """As `asyncio.TimerHandle.when`."""

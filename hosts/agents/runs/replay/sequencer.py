@@ -88,7 +88,7 @@ class Sequencer:
         """The next timer belongs to a `wait_for` that has time left only for the replay's sake."""
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
-        self._stall_timer: asyncio.TimerHandle | None = None
+        self._wake_timer: asyncio.TimerHandle | None = None
         self._max_wait = ReplayTimeout(history, is_bounded=executor is None)
         self._scheduled = self._has_unrecorded_timeout = False
         self._last: Outcome | None = None
@@ -257,7 +257,8 @@ class Sequencer:
                 self.end(Outcome(mismatch=reason))
                 return False
         if self._executor is not None:
-            self._end_stall()
+            self._stalled_at = None
+            self._wake_at(min((one.due_at for one in history.deferred), default=math.inf))
             return self._advance_live(self._executor)
         ahead = {} if self._new else history.not_reached()
         if ahead:
@@ -292,7 +293,7 @@ class Sequencer:
         starts: list[Request] = []
         if self._expired is None or self._expired.done():
             for request in self._new:
-                if request not in self._history.deferred:
+                if request not in self._history.deferred or request.due_at <= self._now():
                     starts.append(request)
                 if request.is_expired:
                     break
@@ -395,7 +396,7 @@ class Sequencer:
         )
         until = self._stalled_at + wait_s
         if now < until:
-            self._wake_in(min(until, math.inf if first is None else first.due_at) - now)
+            self._wake_at(min(until, math.inf if first is None else first.due_at))
         elif objection != "":
             self.end(Outcome(mismatch=objection or ""))
         else:
@@ -404,17 +405,12 @@ class Sequencer:
             return True
         return False
 
-    def _wake_in(self, seconds: float) -> None:
-        if self._stall_timer is not None:
-            self._stall_timer.cancel()
-        if seconds < math.inf:
-            self._stall_timer = self._loop.call_later(max(0.001, seconds), self.wake)
-
-    def _end_stall(self) -> None:
-        self._stalled_at = None
-        if self._stall_timer is not None:
-            self._stall_timer.cancel()
-            self._stall_timer = None
+    def _wake_at(self, time: float) -> None:
+        if self._wake_timer is not None:
+            self._wake_timer.cancel()
+            self._wake_timer = None
+        if time < math.inf:
+            self._wake_timer = self._loop.call_later(max(0.001, time - self._now()), self.wake)
 
     # --- finishing --------------------------------------------------------------------------------
 
@@ -442,7 +438,7 @@ class Sequencer:
             self._close()
 
     def _close(self) -> None:
-        self._end_stall()
+        self._wake_at(math.inf)
         self.scheduler.close()
         if self._main.task is not None:
             self._main.task.cancel()

@@ -134,3 +134,63 @@ async def test_a_timeout_around_real_io_does_not_take_the_result_of_a_later_slee
         await fails_once("ship")
 
     assert await retried(body) == ["ship"]
+
+
+async def ship_or_clean_up():
+    try:
+        await fails_once("ship", 1)
+    except ConnectionError:
+        await step("apologise", 3)
+        await step("log")
+        raise
+
+
+@pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather])
+async def test_one_retry_repeats_a_background_task_that_failed_during_the_cleanup(start):
+    async def body(_):
+        mail = start(fails_once("mail", 2))
+        try:
+            await ship_or_clean_up()
+            await mail
+        finally:
+            mail.cancel()
+
+    assert await retried(body) == ["ship", "mail"]
+
+
+@pytest.mark.parametrize("is_handled", [False, True])
+async def test_a_failure_in_an_unrelated_task_is_repeated_unless_it_was_handled(is_handled):
+    async def notify():
+        mail = asyncio.ensure_future(fails_once("mail", 2))
+        await step("print", 3 if is_handled else 5)
+        with suppress(ConnectionError):
+            await mail
+
+    effects = await retried(lambda _: asyncio.gather(ship_or_clean_up(), notify()))
+    assert effects == (["ship"] if is_handled else ["ship", "mail", "print"])
+
+
+@pytest.mark.parametrize("timeout", [0, 1])
+async def test_a_receive_times_out_while_the_message_of_another_task_is_reserved(timeout):
+    async def first():
+        await step("book", 3, undo=take_back)
+        item = await quorate.receive("item")
+        await fails_once("ship")
+        return item
+
+    async def second():
+        await step("prepare", 0 if "ship failed" in EFFECTS else 100)
+        with pytest.raises(quorate.Timeout):
+            await quorate.receive("item", timeout=timeout)
+        await step("remind")
+
+    EFFECTS.clear()
+    async with stage(1) as one:
+        await one.start(lambda _: asyncio.gather(first(), second()), wait_s=1)
+        await one.run.send("item", "tea")
+        await pause(5)
+        await one.run.retry()
+        await pause(timeout + 0.5)
+        assert EFFECTS[-1] == "remind"
+        await one.replay()
+        assert await one.run == ["tea", None]
