@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos.report.tell import parse
+from tests.chaos.report.support import parse
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
 TEST = """

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import Stopped, StorageFull, Timeout
 from quorate.core.storage import copier, rewrite
 from quorate.hosts.datadir import compaction, free_pages, usage
-from tests.hosts.admin.served import run
+from tests.hosts.admin.real_hosts import run
 from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 

@@ -13,8 +13,8 @@ from quorate.chaos.report.page import page
 from quorate.chaos.report.recorded import read_folder
 from quorate.core.errors import ConfigError, Unavailable
 from tests.browser import chromium
+from tests.chaos.report.support import parse
 from tests.chaos.report.synthetic_runs import Cut, Scene, make
-from tests.chaos.report.tell import parse
 
 pytestmark = pytest.mark.processes
 

@@ -11,7 +11,7 @@ from quorate.chaos.report import figures, recovery
 from quorate.chaos.report.grid import BUCKETS_MAX, grid
 from quorate.chaos.report.lanes import lanes, natural
 from quorate.core.histogram import percentile
-from tests.chaos.report.tell import call, fault, struck
+from tests.chaos.report.support import call, fault, struck
 
 # --- buckets --------------------------------------------------------------------------------------
 

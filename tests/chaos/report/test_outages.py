@@ -13,7 +13,7 @@ from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.live.runner.output_files import conclude
 from quorate.chaos.report.outages import headline, outages
 from quorate.consistency.check.history import Event, merge, pair
-from tests.chaos.report.tell import parse
+from tests.chaos.report.support import parse
 
 
 def history(*calls):

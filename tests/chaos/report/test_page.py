@@ -12,8 +12,8 @@ import pytest
 from quorate.chaos.report import markup, tables
 from quorate.chaos.report.page import page, write_report
 from quorate.chaos.report.recorded import Recorded, recorded
+from tests.chaos.report.support import Node, event, parse, record, struck
 from tests.chaos.report.synthetic_runs import Cut, Run, Scene, make
-from tests.chaos.report.tell import Node, event, parse, record, struck
 
 BYTES_MAX = 3_000_000
 RATE = 13.5 if os.environ.get("QUORATE_SOAK") else 3.0

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate.chaos.report.recorded import read_folder, recorded
-from tests.chaos.report.tell import event, record, struck
+from tests.chaos.report.support import event, record, struck
 
 
 def test_times_begin_with_the_run() -> None:

@@ -14,8 +14,8 @@ import pytest
 from quorate.chaos.report.page import write_report
 from quorate.chaos.report.serve import serve
 from quorate.core.errors import ConfigError
+from tests.chaos.report.support import parse
 from tests.chaos.report.synthetic_runs import Scene, make
-from tests.chaos.report.tell import parse
 
 Visit = Callable[[aiohttp.ClientSession, str], Awaitable[None]]
 

@@ -13,7 +13,7 @@ from quorate.core.raft.elections import Elections
 from quorate.core.raft.membership import Membership
 from quorate.hosts.runtime import runtime
 from tests.chaos.virtual.support import run, run_seeded
-from tests.core.raft.contracts.ours import QuorateCluster
+from tests.core.raft.contracts.quorate_engine import QuorateCluster
 
 
 def skip_confirmation(monkeypatch):

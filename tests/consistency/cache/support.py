@@ -8,7 +8,7 @@ from typing import Any
 
 from quorate.consistency.cache.cached import Cache
 from quorate.consistency.cache.caches import Caches
-from tests.core.group.mini import MiniGroup
+from tests.core.group.fake_group import MiniGroup
 from tests.core.group.virtual import run_virtual
 
 

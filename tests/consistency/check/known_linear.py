@@ -5,7 +5,7 @@ Bars in comments show which operations overlap.
 
 from __future__ import annotations
 
-from tests.consistency.check.tell import (
+from tests.consistency.check.history_builder import (
     broken,
     cas,
     did,

@@ -8,7 +8,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.consistency.check.tell import Told, broken, did, failed, held, lost, read, unknown, write
+from tests.consistency.check.history_builder import (
+    Told,
+    broken,
+    did,
+    failed,
+    held,
+    lost,
+    read,
+    unknown,
+    write,
+)
 
 TERRY = "Terry et al., Session Guarantees for Weakly Consistent Replicated Data, 1994"
 DYNAMO = "DeCandia et al., Dynamo, 2007"

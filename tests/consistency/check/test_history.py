@@ -15,10 +15,10 @@ from quorate.consistency.check.models import check
 from quorate.consistency.check.names import MODELS
 from quorate.consistency.check.timeline import timeline
 from quorate.core.errors import NoQuorum, NotFound, OutcomeUnknown, UsageError
+from tests.consistency.check.history_builder import did, history, lost, write
+from tests.consistency.check.history_builder import read as reads
 from tests.consistency.check.replicas import replicated, sessions
 from tests.consistency.check.simulated_systems import Plan, key_values, run
-from tests.consistency.check.tell import did, history, lost, write
-from tests.consistency.check.tell import read as reads
 
 
 def line(**fields: Any) -> str:

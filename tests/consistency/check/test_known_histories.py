@@ -7,7 +7,7 @@ import pytest
 from quorate.consistency.check.models import CHECKERS, Options, check
 from quorate.consistency.check.names import MODELS
 from tests.consistency.check import known_graph, known_linear, known_weak
-from tests.consistency.check.tell import Case, history
+from tests.consistency.check.history_builder import Case, history
 
 pytestmark = pytest.mark.quick
 

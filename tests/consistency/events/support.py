@@ -13,7 +13,7 @@ from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.port import EventReceipt
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.group import Group
-from tests.core.group.mini import MiniGroup, MiniHost
+from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 

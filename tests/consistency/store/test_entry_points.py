@@ -20,7 +20,7 @@ from quorate.consistency.store.forward import packed, unpacked
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from tests.consistency.store.conftest import StoreCluster
-from tests.core.wire.any_value import VALUES, comparable
+from tests.core.any_value import VALUES, comparable
 
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 25
 EntryPoint = Callable[[Host, Host, str, Any], Awaitable[Any]]

@@ -9,7 +9,7 @@ from quorate.core.group import coordination_rows, namespaces
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import path
 from tests.consistency.store.sides import running
-from tests.hosts.admin.served import served
+from tests.hosts.admin.real_hosts import served
 from tests.scenarios import run_real, run_scenario
 
 

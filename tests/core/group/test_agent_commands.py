@@ -23,7 +23,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.agents import agent_commands
 from quorate.core.machine.agents.ownership import AgentDeaths
 from quorate.core.machine.records import AgentRecord
-from tests.core.group.mini import MiniGroup
+from tests.core.group.fake_group import MiniGroup
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)

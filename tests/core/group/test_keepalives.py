@@ -11,7 +11,7 @@ import pytest
 from quorate.core.errors import NotCommitted
 from quorate.core.group.lease_keeper import ROUND_GAP_S, ROUNDS_AT_ONCE_MAX, LeaseKeeper
 from quorate.core.machine.lease_clock import PATIENCE_RATIO, LeaseClock
-from tests.core.group.mini import HOP_S, MiniGroup
+from tests.core.group.fake_group import HOP_S, MiniGroup
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)

@@ -10,7 +10,7 @@ from quorate.core.errors import Compacted, LockLost, Timeout
 from quorate.core.group import lease_validity
 from quorate.core.group.locks import Lock
 from quorate.core.machine.lease_clock import LeaseClock
-from tests.core.group.mini import MiniGroup, MiniHost
+from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.group.remote_results import APPLY, RemoteResults
-from tests.core.group.mini import MiniGroup, MiniHost
+from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 

@@ -10,7 +10,7 @@ from quorate.core.errors import LeaseExpired, OutcomeUnknown, Refused, Unavailab
 from quorate.core.group import background_release
 from quorate.core.group.claims import Claims
 from quorate.core.group.locks import Lock
-from tests.core.group.mini import HOP_S, MiniGroup, MiniHost
+from tests.core.group.fake_group import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)

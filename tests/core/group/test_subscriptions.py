@@ -9,7 +9,7 @@ import pytest
 
 from quorate.bench.guard.count import Steps
 from quorate.core.prefix_index import Prefixes
-from tests.core.group.mini import MiniGroup, MiniHost
+from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)

@@ -26,9 +26,9 @@ from quorate.core.wire import (
     send_queues,
 )
 from quorate.core.wire import inbound as reception
+from tests.core import test_codec
 from tests.core.wire import (
     hosts,
-    test_codec,
     test_frames,
     test_hostile,
     test_links,

@@ -16,7 +16,7 @@ from quorate.hosts.cli.main import _command  # pyright: ignore[reportPrivateUsag
 from quorate.hosts.cli.parser import build
 from quorate.hosts.pytest_plugin import RunningCluster
 from tests.hosts.agents.conftest import until
-from tests.hosts.agents.people import Scribe, Shop, Starts, Writer
+from tests.hosts.agents.sample_agents import Scribe, Shop, Starts, Writer
 
 pytestmark = pytest.mark.sockets
 
@@ -121,22 +121,30 @@ def test_only_classes_that_the_program_gave_its_host_are_started(
             async def start(kind: str, name: str) -> Any:
                 return await client.ask("POST", "/v1/agents", body={"class": kind, "name": name})
 
-            for kind in ("people.Scribe", "tests.hosts.agents.people:Scribe", "tabnanny:Any"):
+            for kind in (
+                "people.Scribe",
+                "tests.hosts.agents.sample_agents:Scribe",
+                "tabnanny:Any",
+            ):
                 with pytest.raises(
                     Problem, match="no host of this cluster has registered"
                 ) as refused:
                     await start(kind, "x")
                 assert refused.value.body["status"] == 400
             assert "tabnanny" not in sys.modules
-            assert (await start("tests.hosts.agents.people:Shop", "shop"))["status"] == "placed"
+            assert (await start("tests.hosts.agents.sample_agents:Shop", "shop"))[
+                "status"
+            ] == "placed"
             # What the program starts itself is given from then on, also by its path.
             agents = quorate_cluster.hosts["a"].agents
-            await agents.start("tests.hosts.agents.people:Scribe", "by path", place_within=10)
+            await agents.start(
+                "tests.hosts.agents.sample_agents:Scribe", "by path", place_within=10
+            )
             assert (await start("people.Scribe", "scribe"))["status"] == "placed"
             agents.register_any()
             with pytest.raises(Problem, match="is not a class that inherits"):
                 await start("tabnanny:check", "x")
-            assert agents.given("tests.hosts.agents.people:Starts") == "people.Starts"
+            assert agents.given("tests.hosts.agents.sample_agents:Starts") == "people.Starts"
 
     quorate_cluster.run(scenario())
 

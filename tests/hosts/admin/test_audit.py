@@ -10,7 +10,7 @@ import pytest
 
 from quorate import Host
 from quorate.core.error_logging import LINES_MAX
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     admin_log,
     hang,
     record_calls,

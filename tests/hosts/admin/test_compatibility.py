@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestServer
 import quorate
 from quorate.hosts.admin.problems import plain
 from quorate.hosts.client.frames import PROTOCOL
-from tests.hosts.admin.served import run
+from tests.hosts.admin.real_hosts import run
 from tests.hosts.admin.support import command
 from tests.scenarios import run_real
 

@@ -13,7 +13,7 @@ import pytest
 from quorate import Host
 from quorate.hosts.admin.connections import SILENT_S, ClientConnections
 from quorate.hosts.admin.listener import DESCRIPTORS_RATIO, descriptors_for
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     run,
     served,
     spy,

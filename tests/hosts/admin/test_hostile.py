@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 
 from quorate import Host
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     contents,
     run,
 )

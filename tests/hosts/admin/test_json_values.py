@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from quorate.core.codec import decode_value, encode_value
 from quorate.core.errors import Unreadable, UsageError
 from quorate.hosts.admin.json_values import from_json, parse, to_json
-from tests.core.wire.any_value import VALUES, comparable
+from tests.core.any_value import VALUES, comparable
 
 pytestmark = pytest.mark.sockets
 

@@ -15,7 +15,7 @@ from quorate.core.errors import ConfigError, NoQuorum, OutcomeUnknown, QuorateEr
 from quorate.hosts.admin.middleware import is_loopback, without_port
 from quorate.hosts.admin.problems import problem, status_of
 from quorate.hosts.admin.server import OPERATIONS
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     announce,
     hang,
     override_status,

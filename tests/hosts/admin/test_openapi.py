@@ -14,7 +14,7 @@ from quorate.hosts.admin.openapi import document
 from quorate.hosts.admin.server import OPERATIONS
 from quorate.hosts.api.fields import Object
 from quorate.hosts.api.operation import EVENTS, JSON, PARAMETER
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     run,
     served,
 )

@@ -9,7 +9,7 @@ import pytest
 
 from quorate import Host
 from quorate.core.errors import InvariantBroken
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     added,
     override_status,
     run,

@@ -12,7 +12,7 @@ import quorate
 from quorate.hosts.admin.server import OPERATIONS
 from quorate.hosts.settings.config import make_settings
 from quorate.hosts.settings.roles import ROLES, tokens_by_role
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     record_calls,
     served,
     spy,

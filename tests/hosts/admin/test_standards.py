@@ -12,7 +12,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.hosts.admin.served import patch_global
+from tests.hosts.admin.real_hosts import patch_global
 from tests.hosts.admin.support import take
 from tests.hosts.cli.support import Shell
 from tests.hosts.client.cluster_support import hosts, scenario, until

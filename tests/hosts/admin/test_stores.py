@@ -14,7 +14,7 @@ from quorate.consistency.store.store import Store
 from quorate.core.errors import NoQuorum, OutcomeUnknown, StaleReplica
 from quorate.hosts.admin.metric_names import flatten
 from quorate.hosts.api.stores import text_of
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     added,
     run,
 )

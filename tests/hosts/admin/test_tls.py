@@ -15,7 +15,7 @@ from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.host import Host
 from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 from quorate.hosts.settings.config import TlsFiles
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     admin_log,
     announce,
     contents,

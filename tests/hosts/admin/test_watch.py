@@ -11,7 +11,7 @@ from quorate import Host
 from quorate.core.errors import UsageError
 from quorate.core.group import txn
 from quorate.hosts.admin.streams import resume_point
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     forget_history,
     run,
 )

@@ -1,4 +1,4 @@
-"""A shared three-host cluster in virtual time, which runs the agents of `people.py`.
+"""A shared three-host cluster in virtual time, which runs the agents of `sample_agents.py`.
 
 Tests that inject faults start their own cluster with the helpers here.
 """
@@ -13,7 +13,7 @@ import pytest
 
 from quorate import Cluster, Host
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.hosts.agents import people
+from tests.hosts.agents import sample_agents
 from tests.scenarios import FAST, SCENARIO_S
 
 
@@ -71,7 +71,7 @@ async def begin(cluster: Cluster) -> None:
 async def settle(*hosts: Host) -> None:
     """Wait until every host can run agents, and all hosts know it."""
     for host in hosts:
-        for cls in people.ALL:
+        for cls in sample_agents.ALL:
             host.agents.register(cls)
     for host in hosts:
         await host.agents.ready(10)

@@ -19,7 +19,7 @@ from quorate.core.errors import (
 )
 from quorate.hosts.model.context import AgentSettings
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Circle, Patient, Scribe, Shop, Small
+from tests.hosts.agents.sample_agents import Circle, Patient, Scribe, Shop, Small
 
 pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="harness")]
 
@@ -106,7 +106,7 @@ async def test_an_exception_reaches_the_caller_with_its_type_and_where_it_came_f
         "which page?",
         "not_applied",
     )
-    assert "raise_error" in error.traceback and "people.py" in error.traceback
+    assert "raise_error" in error.traceback and "sample_agents.py" in error.traceback
     with pytest.raises(UsageError, match="no method 'raed'; did you mean 'read'"):
         await scribe.raed()
     with pytest.raises(UsageError, match="the result cannot be encoded"):

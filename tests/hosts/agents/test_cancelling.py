@@ -11,7 +11,7 @@ from quorate import options
 from quorate.core.errors import Cancelled, NotCommitted, OutcomeUnknown, Timeout, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Worker
+from tests.hosts.agents.sample_agents import Worker
 
 pytestmark = pytest.mark.runner(fixture="harness")
 

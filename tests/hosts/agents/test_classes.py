@@ -127,8 +127,12 @@ def test_strangers_name_a_class_that_was_given_by_its_kind_or_its_path() -> None
     assert classes.given(f"{__name__}:Cart") is None  # it is loaded, and was not given
     found = classes.register(Cart)
     assert classes.given(found.kind) is classes.given(f"{__name__}:Cart") is found
-    named = classes.register("tests.hosts.agents.people:Shop")
-    assert classes.given("tests.hosts.agents.people:Shop") is classes.given("people.Shop") is named
+    named = classes.register("tests.hosts.agents.sample_agents:Shop")
+    assert (
+        classes.given("tests.hosts.agents.sample_agents:Shop")
+        is classes.given("people.Shop")
+        is named
+    )
 
 
 def write_modules(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ import pytest
 import quorate
 from quorate import CircularAsk
 from tests.hosts.agents.conftest import AgentCluster
-from tests.hosts.agents.people import Circle
+from tests.hosts.agents.sample_agents import Circle
 
 
 class Waiter(quorate.Agent):

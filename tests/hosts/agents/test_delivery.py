@@ -13,7 +13,7 @@ from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Clerk
+from tests.hosts.agents.sample_agents import Clerk
 
 pytestmark = pytest.mark.runner(fixture="harness")
 

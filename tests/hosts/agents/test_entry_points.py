@@ -13,9 +13,9 @@ from hypothesis import HealthCheck, given, seed, settings
 from quorate import AgentError, UsageError
 from quorate.core import codec
 from quorate.core.value_checks import VALUE_DEPTH_MAX
-from tests.core.wire.any_value import VALUES, comparable
+from tests.core.any_value import VALUES, comparable
 from tests.hosts.agents.conftest import AgentCluster
-from tests.hosts.agents.people import Keeper
+from tests.hosts.agents.sample_agents import Keeper
 
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 20
 

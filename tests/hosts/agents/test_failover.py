@@ -11,7 +11,7 @@ from quorate import Cluster, Host
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentError, NoQuorum, Partitioned, QuorateError, Unavailable
 from tests.hosts.agents.conftest import begin, settle, until
-from tests.hosts.agents.people import Degraded, Scribe, Shop, Split
+from tests.hosts.agents.sample_agents import Degraded, Scribe, Shop, Split
 from tests.scenarios import FAST
 
 

@@ -17,7 +17,7 @@ from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.outbox import KEPT_BYTES_MAX, Outbox, Row
 from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Keeper, Scribe
+from tests.hosts.agents.sample_agents import Keeper, Scribe
 
 
 @contextmanager

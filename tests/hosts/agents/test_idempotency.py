@@ -6,7 +6,7 @@ import pytest
 
 from quorate import NameTaken
 from tests.hosts.agents.conftest import AgentCluster
-from tests.hosts.agents.people import Scribe
+from tests.hosts.agents.sample_agents import Scribe
 
 pytestmark = pytest.mark.runner(fixture="harness")
 

@@ -11,7 +11,7 @@ from quorate.core.errors import AgentNotFound, NotFound, UsageError
 from quorate.hosts.agents.api import remote
 from quorate.hosts.agents.migration import source
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Scribe, Shop
+from tests.hosts.agents.sample_agents import Scribe, Shop
 from tests.scenarios import FAST, SCENARIO_S, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="harness")

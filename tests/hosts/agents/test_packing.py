@@ -8,7 +8,7 @@ import pytest
 
 from quorate.hosts.agents.messaging.outbox import packed, unpacked
 from tests.hosts.agents.conftest import AgentCluster
-from tests.hosts.agents.people import Keeper
+from tests.hosts.agents.sample_agents import Keeper
 
 
 def test_a_compressible_batch_is_packed_and_unpacked_unchanged() -> None:

@@ -9,7 +9,7 @@ import pytest
 from quorate.hosts.agents.activation.priority_mailbox import IN_A_ROW, PriorityMailbox
 from quorate.hosts.model.message import Message
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Scribe
+from tests.hosts.agents.sample_agents import Scribe
 
 
 def message(name: str, priority: str | None = None) -> Message:

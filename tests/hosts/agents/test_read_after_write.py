@@ -8,7 +8,7 @@ import pytest
 
 from quorate import Agent, AgentNotFound, Host, UnknownClass
 from tests.hosts.agents.conftest import AgentCluster
-from tests.hosts.agents.people import Scribe
+from tests.hosts.agents.sample_agents import Scribe
 
 ROUNDS = 6
 """Each test starts at a different host, so that the leader and the followers take every role."""

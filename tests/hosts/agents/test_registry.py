@@ -17,7 +17,7 @@ from quorate.core.errors import (
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Keeps, Scribe, Shop, Starts
+from tests.hosts.agents.sample_agents import Keeps, Scribe, Shop, Starts
 
 pytestmark = pytest.mark.runner(fixture="harness")
 

@@ -12,7 +12,7 @@ from quorate.core.errors import AgentError, NotCommitted, OutcomeUnknown, UsageE
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.state import deduplication
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Keeper, Scribe, Shop
+from tests.hosts.agents.sample_agents import Keeper, Scribe, Shop
 from tests.scenarios import FAST, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="harness")

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.core.errors import AgentError, AgentNotFound, ClusterAtCapacity
 from quorate.hosts.pytest_plugin import RunningCluster
-from tests.hosts.agents.people import Scribe, Shop, Starts
+from tests.hosts.agents.sample_agents import Scribe, Shop, Starts
 
 
 @pytest.mark.quorate(agents=[Shop, Starts])

@@ -16,7 +16,7 @@ from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
 from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Day, Writer
+from tests.hosts.agents.sample_agents import Day, Writer
 
 pytestmark = pytest.mark.runner(fixture="harness")
 

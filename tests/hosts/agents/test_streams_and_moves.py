@@ -13,7 +13,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import NotCommitted, Unavailable
 from quorate.hosts.agents.migration.drain import AT_ONCE_MOVES
 from tests.hosts.agents.conftest import AgentCluster, settle, until
-from tests.hosts.agents.people import Scribe, Writer
+from tests.hosts.agents.sample_agents import Scribe, Writer
 from tests.scenarios import FAST, run_scenario
 
 pytestmark = pytest.mark.runner(fixture="harness")

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.core.errors import AgentError, OutcomeUnknown, Timeout, UsageError
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.people import Impatient, Shop, Starts
+from tests.hosts.agents.sample_agents import Impatient, Shop, Starts
 
 pytestmark = pytest.mark.runner(fixture="harness")
 

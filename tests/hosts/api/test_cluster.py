@@ -7,7 +7,7 @@ import json
 import pytest
 
 import quorate
-from tests.hosts.admin.served import added, served
+from tests.hosts.admin.real_hosts import added, served
 from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.cluster_support import PATIENT, scenario
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 import quorate
-from tests.hosts.admin.served import run
+from tests.hosts.admin.real_hosts import run
 from tests.hosts.admin.support import command
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 

@@ -11,10 +11,10 @@ from quorate.consistency.check.history import Event
 from quorate.consistency.check.jsonl import dump
 from quorate.consistency.check.names import MODELS
 from quorate.hosts.cli.main import main
+from tests.consistency.check.history_builder import Case, merge, read, write
 from tests.consistency.check.known_graph import CASES as GRAPH
 from tests.consistency.check.known_linear import CASES as LINEAR
 from tests.consistency.check.known_weak import CASES as WEAK
-from tests.consistency.check.tell import Case, merge, read, write
 
 pytestmark = pytest.mark.processes
 

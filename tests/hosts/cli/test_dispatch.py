@@ -10,7 +10,7 @@ import pytest
 from quorate import Host
 from quorate.core.errors import NoQuorum, NotLeader, OutcomeUnknown, Unavailable
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     added,
     announce,
     contents,

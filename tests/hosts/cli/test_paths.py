@@ -16,7 +16,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.admin.server import OPERATIONS, application
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.paths import base, path
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     contents,
     record_calls,
     run,

@@ -13,7 +13,7 @@ import pytest
 from quorate.core.errors import NoQuorum, OutcomeUnknown, Refused, UsageError
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     contents,
     override_status,
     served,

@@ -15,7 +15,7 @@ from quorate.consistency.store.store import Store
 from quorate.core.errors import StaleReplica
 from quorate.hosts.api.formatting.store_tables import report
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     added,
 )
 from tests.hosts.admin.store_states import (

@@ -13,7 +13,7 @@ from quorate import Host
 from quorate.hosts.api.formatting import agent_tables, store_tables, tables
 from quorate.hosts.api.formatting.terminal import line, lines, word
 from quorate.hosts.cli.logs import LogLines
-from tests.hosts.admin.served import (
+from tests.hosts.admin.real_hosts import (
     override_status,
 )
 from tests.hosts.admin.store_states import open_carts

@@ -14,7 +14,7 @@ from quorate.core import pagination
 from quorate.hosts.cli.main import main
 from quorate.hosts.client import values
 from quorate.hosts.queues import jobs
-from tests.hosts.admin.served import patch_global
+from tests.hosts.admin.real_hosts import patch_global
 
 pytestmark = pytest.mark.processes
 

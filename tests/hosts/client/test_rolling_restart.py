@@ -15,7 +15,7 @@ from quorate.hosts.admin.server import AdminServer
 from quorate.hosts.client import frames
 from quorate.hosts.client.dial import Dialler, usable_peers
 from quorate.hosts.membership.client_redirect import admin_address
-from tests.hosts.admin.served import patch_global
+from tests.hosts.admin.real_hosts import patch_global
 from tests.hosts.client.cluster_support import (
     PATIENT,
     Item,

@@ -15,7 +15,7 @@ import pytest
 
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy
 from quorate.core.errors import CorruptStorage
-from tests.core.raft.contracts.ours import Call, QuorateCluster
+from tests.core.raft.contracts.quorate_engine import Call, QuorateCluster
 
 LIVES = 5_000 if os.environ.get("QUORATE_SOAK") else 175
 """A start reads everything written before, so many short scenarios cost less than a few long

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import QuorateCluster
+from tests.core.raft.contracts.quorate_engine import QuorateCluster
 
 # --- S1: a message that speaks of a snapshot advances the commit index over an unverified tail ----
 

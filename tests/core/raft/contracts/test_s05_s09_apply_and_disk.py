@@ -24,7 +24,7 @@ from quorate.core.machine.results import is_session_expired
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.state import Results
 from tests.core.raft.contracts.base import BaseHost, Clock, PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import OurHost, QuorateCluster
+from tests.core.raft.contracts.quorate_engine import OurHost, QuorateCluster
 
 # --- S5: raising while applying -------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import COMMAND_VERSION, UnsupportedCommand
 from quorate.core.raft.progress import Mode
 from tests.core.raft.contracts.base import BaseHost, PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import QuorateCluster
+from tests.core.raft.contracts.quorate_engine import QuorateCluster
 
 # --- S10: a snapshot that fails is acknowledged ---------------------------------------------------
 

@@ -28,7 +28,7 @@ from quorate.core.wire.limits import WireLimits
 from quorate.core.wire.ports import free_ports
 from quorate.core.wire.send_queues import Lanes
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
-from tests.core.raft.contracts.ours import QuorateCluster
+from tests.core.raft.contracts.quorate_engine import QuorateCluster
 from tests.core.wire.hosts import cluster, connected, make, until
 
 # --- S12: who may speak, and how much -------------------------------------------------------------

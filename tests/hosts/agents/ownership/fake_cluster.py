@@ -9,7 +9,7 @@ from typing import Any
 from quorate.consistency.store.session import Session
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.ownership.ownership import Ownership
-from tests.core.group.mini import MiniGroup
+from tests.core.group.fake_group import MiniGroup
 from tests.core.group.virtual import run_virtual
 from tests.hosts.agents.reminders.fake_cluster import FakeCluster, MiniEngine
 

@@ -21,7 +21,7 @@ from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model.classes import Base, Classes
 from quorate.hosts.model.context import LoadSample
 from quorate.hosts.model.spec import Spec
-from tests.core.group.mini import HOP_S, MiniGroup, MiniHost
+from tests.core.group.fake_group import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 LEASE_S = 600.0

@@ -35,7 +35,7 @@ from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.spec import spec_of
 from quorate.hosts.model.turn import Turn, current_turn
-from tests.core.group.mini import MiniGroup, MiniHost
+from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
 NAMESPACE = "s:test"

@@ -63,7 +63,9 @@ async def test_a_start_that_fails_leaves_nothing_and_loads_nothing():
     async with one_on_b(Part) as (cluster, _):
         agents = cluster.hosts["a"].agents
         with pytest.raises(quorate.StartFailed, match="no host of this cluster has registered"):
-            await agents.start(Supervisor({"a": Part, "b": "tests.hosts.agents.people:Shop"}), "s")
+            await agents.start(
+                Supervisor({"a": Part, "b": "tests.hosts.agents.sample_agents:Shop"}), "s"
+            )
         assert not await agents.list("s*")
         with pytest.raises(quorate.UsageError, match="pass them to its agents"):
             await agents.start(Pool(Part, size=2), "s", args={"x": 1})

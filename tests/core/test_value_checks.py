@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from quorate.core import codec
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.value_checks import VALUE_DEPTH_MAX
-from tests.core.wire.any_value import VALUES, comparable, nested
+from tests.core.any_value import VALUES, comparable, nested
 
 pytestmark = pytest.mark.sockets
 

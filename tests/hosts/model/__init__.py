@@ -1,0 +1,1 @@
+"""Tests of the definitions that agents, runs, queues and topics share."""
