@@ -61,7 +61,7 @@ def given_up(hosts, kinds, takes_s):
         (3, ["job", "step"], 20),
     ],
 )
-def test_healthy_work_survives(hosts, kinds, takes_s):
+def test_healthy_work_survives_beside_poison_work(hosts, kinds, takes_s):
     assert given_up(hosts, kinds, takes_s) == []
 
 

@@ -127,7 +127,9 @@ async def test_consistency_is_chosen_for_each_update(cluster, a, b, c, worker, /
     ],
 )
 @pytest.mark.runner(run=run_with_worker)
-async def test_migration_by_strategy(cluster, a, b, c, worker, /, strategy, memory):
+async def test_a_move_keeps_the_state_that_its_strategy_covers(
+    cluster, a, b, c, worker, /, strategy, memory
+):
     await worker.fill()
     assert (await a.agents.move("one", "c", strategy)).host == "c"
     assert await worker.layers() == [*memory, 2, 3]

@@ -19,7 +19,7 @@ class Participant(quorate.Agent):
 pytestmark = pytest.mark.quorate(hosts=3, virtual=True, agents=[Participant])
 
 
-async def test_barrier_synchronization(quorate_cluster):
+async def test_a_barrier_releases_all_parties_when_the_last_arrives(quorate_cluster):
     agents = quorate_cluster.hosts["a"].agents
     participants = [await agents.start(Participant, f"on:{h}", hints={"host": h}) for h in "abc"]
     began = now()
@@ -27,7 +27,7 @@ async def test_barrier_synchronization(quorate_cluster):
     assert all(2 < passed - began < 3 for passed in await asyncio.gather(*waits))
 
 
-async def test_leader_election(quorate_cluster):
+async def test_each_elected_leader_has_a_higher_term(quorate_cluster):
     hosts, terms = quorate_cluster.hosts, []
 
     async def candidate(host):
@@ -41,7 +41,7 @@ async def test_leader_election(quorate_cluster):
     assert terms[0] < terms[1] < terms[2]
 
 
-async def test_circuit_breaker(quorate_cluster):
+async def test_a_circuit_breaker_opens_and_closes_on_all_hosts(quorate_cluster):
     a, b, c = quorate_cluster.hosts.values()
 
     async def call(host, operation):
@@ -60,7 +60,7 @@ async def test_circuit_breaker(quorate_cluster):
     assert [await call(host, lambda: "ok") for host in (c, b, a)] == ["ok"] * 3
 
 
-async def test_bulkhead(quorate_cluster):
+async def test_a_full_bulkhead_rejects_only_its_own_calls(quorate_cluster):
     a, b, c = quorate_cluster.hosts.values()
 
     async def execute_in_pool(host, pool_name):
@@ -77,7 +77,7 @@ async def test_bulkhead(quorate_cluster):
     assert await execute_in_pool(c, "database") == "ok"
 
 
-async def test_distributed_cache(quorate_cluster):
+async def test_a_cached_value_is_computed_once_for_all_hosts(quorate_cluster):
     caches = [host.cache("answers") for host in quorate_cluster.hosts.values()]
     computed = []
 

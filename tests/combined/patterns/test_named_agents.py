@@ -92,7 +92,7 @@ async def test_pattern_4_distributed_cluster(nodes):
         await node2.start(DistributedAgent, name="global-agent")
 
 
-async def test_registry_operations(nodes):
+async def test_agents_are_listed_counted_and_stopped_by_pattern(nodes):
     agents, other = nodes
     names = ["chat:user:1", "chat:user:123", "mail:user:123"]
     for name in names:

@@ -9,7 +9,7 @@ from tests.hosts.queues.support import Part, on_three_hosts
 
 
 @on_three_hosts
-async def test_work_stealing(cluster, beside):
+async def test_fast_workers_take_more_jobs_than_a_slow_one(cluster, beside):
     for name, seconds in (("a", 1), ("b", 0.1), ("c", 0.1)):
 
         async def work(_, name=name, seconds=seconds):
@@ -23,7 +23,7 @@ async def test_work_stealing(cluster, beside):
 
 
 @on_three_hosts
-async def test_pipeline(cluster, beside):
+async def test_a_pipeline_returns_the_result_of_its_last_stage(cluster, beside):
     stages = (str.strip, str.split, len)
     for host, stage in zip(cluster.hosts.values(), stages, strict=True):
         pipeline = host.pipeline("words", *stages)
@@ -32,7 +32,7 @@ async def test_pipeline(cluster, beside):
 
 
 @on_three_hosts
-async def test_adaptive_load_balancing(cluster, _):
+async def test_a_pool_diverts_calls_from_an_overloaded_member(cluster, _):
     pool = await cluster.hosts["a"].agents.start(quorate.Pool(Part, size=4), "targets")
     primary = await pool.at("request-7").who()
     for calls, its_share in ((10, 10), (200, 63)):
@@ -41,7 +41,7 @@ async def test_adaptive_load_balancing(cluster, _):
 
 
 @on_three_hosts
-async def test_application_structure(cluster, _):
+async def test_an_application_restarts_a_stopped_child(cluster, _):
     agents, children = cluster.hosts["a"].agents, dict.fromkeys(("registry", "telemetry"), Part)
     application = await agents.start(quorate.Supervisor(children, strategy="one_for_one"), "app")
     await agents.stop("app/registry")

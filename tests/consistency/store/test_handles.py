@@ -28,7 +28,7 @@ async def shown(harness: StoreCluster, name: str, handle: Handle, value: Any) ->
             seen = await twin.value()
 
 
-async def test_counters_and_flags(harness: StoreCluster) -> None:
+async def test_counters_and_flags_converge(harness: StoreCluster) -> None:
     name = harness.name()
     stores = [host.store(name) for host in harness.hosts]
     assert await stores[0].pn_counter("likes").value() == 0
@@ -46,7 +46,7 @@ async def test_counters_and_flags(harness: StoreCluster) -> None:
     await shown(harness, name, stores[0].pn_counter("likes"), 0)
 
 
-async def test_sets_and_registers(harness: StoreCluster) -> None:
+async def test_sets_and_registers_merge_concurrent_updates(harness: StoreCluster) -> None:
     name = harness.name()
     a, b, c = (host.store(name) for host in harness.hosts)
     receipt = await a.or_set("tags").add("red")

@@ -49,7 +49,7 @@ def test_a_session_agrees_with_a_list(monkeypatch, count: int, ttl: float | None
     )
 
 
-def test_a_runner_remembers() -> None:
+def test_a_runner_remembers_earlier_turns() -> None:
     on_hosts(lambda host: contracts.a_runner_remembers(host, host), 1)
 
 

@@ -30,184 +30,160 @@ def client_of(cluster: RunningCluster) -> AdminClient:
 
 
 @ALL
-def test_an_agent_is_managed_from_start_to_stop_over_http(quorate_cluster: RunningCluster) -> None:
-    async def scenario() -> None:
-        async with client_of(quorate_cluster) as client:
-            name = "shop:ann/7"
-            path = f"/v1/agents/{quote(name, safe='')}"
-            order = {"class": "people.Shop", "name": name, "meta": {"city": "Bern"}}
-            made = await client.ask("POST", "/v1/agents", body=order)
-            assert (made["name"], made["host"], made["status"]) == (name, "a", "placed")
-            sold = await client.ask("POST", f"{path}/call", body={"method": "sell", "args": [3]})
-            assert sold == {"answer": 3}
-            note = {"method": "write", "kwargs": {"key": "note", "value": "b"}, "tell": True}
-            assert (await client.ask("POST", f"{path}/call", body=note)) == {"answer": None}
-            state = await client.ask("GET", f"{path}/state")
-            assert state["keys"] == {"note": "b", "sold": 3} and not state["more"]
-            shown = await client.ask("GET", path)
-            assert (shown["status"], shown["host"], shown["kind"]) == ("active", "a", "people.Shop")
-            assert (await client.ask("GET", f"{path}/mailbox"))["mailbox"] == 0
-            listed = await client.ask("GET", "/v1/agents", query={"pattern": "shop:*"})
-            assert [one["name"] for one in listed["agents"]] == [name]
-            assert listed["agents"][0]["meta"] == {"city": "Bern"} and not listed["more"]
-            classes = await client.ask("GET", "/v1/agent-classes")
-            assert classes["classes"]["people.Shop"] == {"a": 1}
-            await client.ask("DELETE", path, query={"reason": "closed"})
-            log = (await client.ask("GET", f"{path}/log"))["log"]
-            assert [row["what"] for row in log][:1] == ["started"]
-            assert (log[-1]["what"], log[-1]["why"]) == ("stopped", "closed")
-            with pytest.raises(Problem) as gone:
-                await client.ask("DELETE", path)
-            assert gone.value.body["status"] == 404
-
-    quorate_cluster.run(scenario())
+async def test_an_agent_is_managed_from_start_to_stop_over_http(
+    quorate_cluster: RunningCluster,
+) -> None:
+    async with client_of(quorate_cluster) as client:
+        name = "shop:ann/7"
+        path = f"/v1/agents/{quote(name, safe='')}"
+        order = {"class": "people.Shop", "name": name, "meta": {"city": "Bern"}}
+        made = await client.ask("POST", "/v1/agents", body=order)
+        assert (made["name"], made["host"], made["status"]) == (name, "a", "placed")
+        sold = await client.ask("POST", f"{path}/call", body={"method": "sell", "args": [3]})
+        assert sold == {"answer": 3}
+        note = {"method": "write", "kwargs": {"key": "note", "value": "b"}, "tell": True}
+        assert (await client.ask("POST", f"{path}/call", body=note)) == {"answer": None}
+        state = await client.ask("GET", f"{path}/state")
+        assert state["keys"] == {"note": "b", "sold": 3} and not state["more"]
+        shown = await client.ask("GET", path)
+        assert (shown["status"], shown["host"], shown["kind"]) == ("active", "a", "people.Shop")
+        assert (await client.ask("GET", f"{path}/mailbox"))["mailbox"] == 0
+        listed = await client.ask("GET", "/v1/agents", query={"pattern": "shop:*"})
+        assert [one["name"] for one in listed["agents"]] == [name]
+        assert listed["agents"][0]["meta"] == {"city": "Bern"} and not listed["more"]
+        classes = await client.ask("GET", "/v1/agent-classes")
+        assert classes["classes"]["people.Shop"] == {"a": 1}
+        await client.ask("DELETE", path, query={"reason": "closed"})
+        log = (await client.ask("GET", f"{path}/log"))["log"]
+        assert [row["what"] for row in log][:1] == ["started"]
+        assert (log[-1]["what"], log[-1]["why"]) == ("stopped", "closed")
+        with pytest.raises(Problem) as gone:
+            await client.ask("DELETE", path)
+        assert gone.value.body["status"] == 404
 
 
 @ALL
-def test_a_stream_is_read_as_events_and_goes_on_behind_the_last_one(
+async def test_a_stream_is_read_as_events_and_goes_on_behind_the_last_one(
     quorate_cluster: RunningCluster,
 ) -> None:
-    async def scenario() -> None:
-        host = quorate_cluster.hosts["a"]
-        await host.agents.start(Writer, "writer")
-        url = f"http://{host.admin_address}/v1/agents/writer/call"
-        accept = {"Accept": "text/event-stream"}
-        named = {**accept, "Idempotency-Key": "r-1"}
-        async with aiohttp.ClientSession() as http:
+    host = quorate_cluster.hosts["a"]
+    await host.agents.start(Writer, "writer")
+    url = f"http://{host.admin_address}/v1/agents/writer/call"
+    accept = {"Accept": "text/event-stream"}
+    named = {**accept, "Idempotency-Key": "r-1"}
+    async with aiohttp.ClientSession() as http:
 
-            async def read(body: dict[str, Any], headers: dict[str, str]) -> Any:
-                async with http.post(url, json=body, headers=headers) as answer:
-                    return answer.status, await answer.text()
+        async def read(body: dict[str, Any], headers: dict[str, str]) -> Any:
+            async with http.post(url, json=body, headers=headers) as answer:
+                return answer.status, await answer.text()
 
-            order = {"method": "count", "args": [3]}
-            status, text = await read(order, named)
-            assert status == 200
-            assert text.split("\n\n")[1:] == [
-                'id: 1\nevent: piece\ndata: {"n": 1}',
-                'id: 2\nevent: piece\ndata: {"n": 2}',
-                'id: 3\nevent: piece\ndata: {"n": 3}',
-                'event: end\ndata: {"pieces": 3}',
-                "",
-            ]
-            _, text = await read(order, {**named, "Last-Event-ID": "2"})
-            assert text.split("\n\n")[1].startswith("id: 3\n")
-            _, text = await read({"method": "fail_after", "args": [1]}, accept)
-            assert "event: problem" in text and "no ink left" in text
-            assert (await read({"method": "written"}, accept))[0] == 400
-            assert (await read(order, {**accept, "Last-Event-ID": "2"}))[0] == 400
-            assert (await read(order, {**named, "Last-Event-ID": "x"}))[0] == 400
-            gone = {**accept, "Idempotency-Key": "r-2", "Last-Event-ID": "2"}
-            assert (await read(order, gone))[0] == 410
-            assert (await read(order, {}))[0] == 400, "it answers in pieces"
-            writer: Any = host.runtime.agents.here["writer"].agent
-            writer.closed = False
-            async with http.post(
-                url, json={"method": "count", "args": [10**9]}, headers=accept
-            ) as left:
-                await left.content.readuntil(b"id: 1\n")
-                left.close()
-            await until(lambda: writer.closed)
-
-    quorate_cluster.run(scenario())
+        order = {"method": "count", "args": [3]}
+        status, text = await read(order, named)
+        assert status == 200
+        assert text.split("\n\n")[1:] == [
+            'id: 1\nevent: piece\ndata: {"n": 1}',
+            'id: 2\nevent: piece\ndata: {"n": 2}',
+            'id: 3\nevent: piece\ndata: {"n": 3}',
+            'event: end\ndata: {"pieces": 3}',
+            "",
+        ]
+        _, text = await read(order, {**named, "Last-Event-ID": "2"})
+        assert text.split("\n\n")[1].startswith("id: 3\n")
+        _, text = await read({"method": "fail_after", "args": [1]}, accept)
+        assert "event: problem" in text and "no ink left" in text
+        assert (await read({"method": "written"}, accept))[0] == 400
+        assert (await read(order, {**accept, "Last-Event-ID": "2"}))[0] == 400
+        assert (await read(order, {**named, "Last-Event-ID": "x"}))[0] == 400
+        gone = {**accept, "Idempotency-Key": "r-2", "Last-Event-ID": "2"}
+        assert (await read(order, gone))[0] == 410
+        assert (await read(order, {}))[0] == 400, "it answers in pieces"
+        writer: Any = host.runtime.agents.here["writer"].agent
+        writer.closed = False
+        async with http.post(
+            url, json={"method": "count", "args": [10**9]}, headers=accept
+        ) as left:
+            await left.content.readuntil(b"id: 1\n")
+            left.close()
+        await until(lambda: writer.closed)
 
 
 @pytest.mark.quorate(agents=[Shop], admin="127.0.0.1:0")
-def test_only_classes_that_the_program_gave_its_host_are_started(
+async def test_only_classes_that_the_program_gave_its_host_are_started(
     quorate_cluster: RunningCluster,
 ) -> None:
-    async def scenario() -> None:
-        async with client_of(quorate_cluster) as client:
+    async with client_of(quorate_cluster) as client:
 
-            async def start(kind: str, name: str) -> Any:
-                return await client.ask("POST", "/v1/agents", body={"class": kind, "name": name})
+        async def start(kind: str, name: str) -> Any:
+            return await client.ask("POST", "/v1/agents", body={"class": kind, "name": name})
 
-            for kind in (
-                "people.Scribe",
-                "tests.hosts.agents.sample_agents:Scribe",
-                "tabnanny:Any",
-            ):
-                with pytest.raises(
-                    Problem, match="no host of this cluster has registered"
-                ) as refused:
-                    await start(kind, "x")
-                assert refused.value.body["status"] == 400
-            assert "tabnanny" not in sys.modules
-            assert (await start("tests.hosts.agents.sample_agents:Shop", "shop"))[
-                "status"
-            ] == "placed"
-            # What the program starts itself is given from then on, also by its path.
-            agents = quorate_cluster.hosts["a"].agents
-            await agents.start(
-                "tests.hosts.agents.sample_agents:Scribe", "by path", place_within=10
-            )
-            assert (await start("people.Scribe", "scribe"))["status"] == "placed"
-            agents.register_any()
-            with pytest.raises(Problem, match="is not a class that inherits"):
-                await start("tabnanny:check", "x")
-            assert agents.given("tests.hosts.agents.sample_agents:Starts") == "people.Starts"
-
-    quorate_cluster.run(scenario())
+        for kind in (
+            "people.Scribe",
+            "tests.hosts.agents.sample_agents:Scribe",
+            "tabnanny:Any",
+        ):
+            with pytest.raises(Problem, match="no host of this cluster has registered") as refused:
+                await start(kind, "x")
+            assert refused.value.body["status"] == 400
+        assert "tabnanny" not in sys.modules
+        assert (await start("tests.hosts.agents.sample_agents:Shop", "shop"))["status"] == "placed"
+        # What the program starts itself is given from then on, also by its path.
+        agents = quorate_cluster.hosts["a"].agents
+        await agents.start("tests.hosts.agents.sample_agents:Scribe", "by path", place_within=10)
+        assert (await start("people.Scribe", "scribe"))["status"] == "placed"
+        agents.register_any()
+        with pytest.raises(Problem, match="is not a class that inherits"):
+            await start("tabnanny:check", "x")
+        assert agents.given("tests.hosts.agents.sample_agents:Starts") == "people.Starts"
 
 
 @ALL
-def test_the_agent_list_is_paged_and_filtered(quorate_cluster: RunningCluster) -> None:
-    async def scenario() -> None:
-        async with client_of(quorate_cluster) as client:
-            agents = quorate_cluster.hosts["a"].agents
-            await asyncio.gather(*(agents.start(Scribe, f"s:{at:02}") for at in range(12)))
-            await agents.start(Shop, "shop")
-            seen: list[str] = []
-            query: dict[str, Any] = {"kind": "people.Scribe", "limit": 5}
-            while True:
-                page = await client.ask("GET", "/v1/agents", query=query)
-                seen += [one["name"] for one in page["agents"]]
-                if not page["more"]:
-                    break
-                query["after"] = seen[-1]
-            assert seen == [f"s:{at:02}" for at in range(12)]
-            order = {"text": "s:*", "reason": "over"}
-            assert await client.ask("POST", "/v1/agents:stop-matching", body=order) == {
-                "stopped": 12
-            }
-
-    quorate_cluster.run(scenario())
+async def test_the_agent_list_is_paged_and_filtered(quorate_cluster: RunningCluster) -> None:
+    async with client_of(quorate_cluster) as client:
+        agents = quorate_cluster.hosts["a"].agents
+        await asyncio.gather(*(agents.start(Scribe, f"s:{at:02}") for at in range(12)))
+        await agents.start(Shop, "shop")
+        seen: list[str] = []
+        query: dict[str, Any] = {"kind": "people.Scribe", "limit": 5}
+        while True:
+            page = await client.ask("GET", "/v1/agents", query=query)
+            seen += [one["name"] for one in page["agents"]]
+            if not page["more"]:
+                break
+            query["after"] = seen[-1]
+        assert seen == [f"s:{at:02}" for at in range(12)]
+        order = {"text": "s:*", "reason": "over"}
+        assert await client.ask("POST", "/v1/agents:stop-matching", body=order) == {"stopped": 12}
 
 
 @ALL
-def test_a_client_owns_agents_by_a_lease(quorate_cluster: RunningCluster) -> None:
-    async def scenario() -> None:
-        async with client_of(quorate_cluster) as client:
-            agents = quorate_cluster.hosts["a"].agents
-            lease = (await client.ask("POST", "/v1/leases", body={"ttl": 30}))["lease"]
-            order = {"class": "people.Shop", "name": "mine", "owners": [{"lease": lease}]}
-            await client.ask("POST", "/v1/agents", body=order)
+async def test_a_client_owns_agents_by_a_lease(quorate_cluster: RunningCluster) -> None:
+    async with client_of(quorate_cluster) as client:
+        agents = quorate_cluster.hosts["a"].agents
+        lease = (await client.ask("POST", "/v1/leases", body={"ttl": 30}))["lease"]
+        order = {"class": "people.Shop", "name": "mine", "owners": [{"lease": lease}]}
+        await client.ask("POST", "/v1/agents", body=order)
+        await client.ask("POST", f"/v1/leases/{lease}/keepalive")
+        ended = agents.monitor("mine")
+        await client.ask("DELETE", f"/v1/leases/{lease}")
+        assert "ended" in await ended
+        with pytest.raises(Problem) as gone:
             await client.ask("POST", f"/v1/leases/{lease}/keepalive")
-            ended = agents.monitor("mine")
-            await client.ask("DELETE", f"/v1/leases/{lease}")
-            assert "ended" in await ended
-            with pytest.raises(Problem) as gone:
-                await client.ask("POST", f"/v1/leases/{lease}/keepalive")
-            assert gone.value.body["status"] == 404
-
-    quorate_cluster.run(scenario())
+        assert gone.value.body["status"] == 404
 
 
 @pytest.mark.quorate(hosts=2, agents=[Shop])
-def test_hosts_are_drained_and_labelled(quorate_cluster: RunningCluster) -> None:
-    async def scenario() -> None:
-        a, _ = quorate_cluster.hosts.values()
-        await a.agents.start(Shop, "shop", hints={"host": "b"})
-        await a.agents.set_labels({"disk": "fast"}, "b")
-        assert await a.agents.drain("b") == 1
-        place = a.agents.look("shop")
-        assert place is not None and place.host == "a"
-        await a.agents.undrain("b")
-        assert {"disk": "fast"} in [row["labels"] for row in a.agents.hosts()]
-        await a.agents.start(Shop, "needy", needs={"disk": "fast"})
-        place = a.agents.look("needy")
-        assert place is not None and place.host == "b"
-
-    quorate_cluster.run(scenario())
+async def test_hosts_are_drained_and_labelled(quorate_cluster: RunningCluster) -> None:
+    a, _ = quorate_cluster.hosts.values()
+    await a.agents.start(Shop, "shop", hints={"host": "b"})
+    await a.agents.set_labels({"disk": "fast"}, "b")
+    assert await a.agents.drain("b") == 1
+    place = a.agents.look("shop")
+    assert place is not None and place.host == "a"
+    await a.agents.undrain("b")
+    assert {"disk": "fast"} in [row["labels"] for row in a.agents.hosts()]
+    await a.agents.start(Shop, "needy", needs={"disk": "fast"})
+    place = a.agents.look("needy")
+    assert place is not None and place.host == "b"
 
 
 @ALL
@@ -232,19 +208,16 @@ def test_hosts_are_drained_and_labelled(quorate_cluster: RunningCluster) -> None
         ("POST", "/v1/leases/x/keepalive", None, 400),
     ],
 )
-def test_invalid_agent_requests_get_a_descriptive_error(
+async def test_invalid_agent_requests_get_a_descriptive_error(
     quorate_cluster: RunningCluster, method: str, path: str, body: Any, status: int
 ) -> None:
-    async def scenario() -> None:
-        address = quorate_cluster.hosts["a"].admin_address
-        async with (
-            aiohttp.ClientSession() as http,
-            http.request(method, f"http://{address}{path}", json=body) as answer,
-        ):
-            told = await answer.json()
-            assert (answer.status, bool(told["detail"])) == (status, True), told
-
-    quorate_cluster.run(scenario())
+    address = quorate_cluster.hosts["a"].admin_address
+    async with (
+        aiohttp.ClientSession() as http,
+        http.request(method, f"http://{address}{path}", json=body) as answer,
+    ):
+        told = await answer.json()
+        assert (answer.status, bool(told["detail"])) == (status, True), told
 
 
 @ALL

@@ -154,7 +154,7 @@ async def overload(cluster, rng):
 
 @pytest.mark.parametrize("fault", [slow_disks, overload])
 @pytest.mark.parametrize("hosts", [1, 5])
-async def test_the_guarantees_hold(hosts, fault, seed=0):
+async def test_runs_jobs_schedules_and_owners_work_under_faults(hosts, fault, seed=0):
     STEPS.clear()
     loop, rng = asyncio.get_running_loop(), random.Random(seed)
     async with VirtualCluster(hosts, {}, seed=seed, loop=loop) as cluster:

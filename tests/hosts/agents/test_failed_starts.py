@@ -239,7 +239,7 @@ async def does_nothing(*_):
     ],
     ids=["placed again", "not counted", "not handed back"],
 )
-def test_injected_bug(bug, test, monkeypatch):
+def test_an_injected_bug_is_detected(bug, test, monkeypatch):
     monkeypatch.setattr(*bug)
     with pytest.raises(AssertionError):
         test(1)

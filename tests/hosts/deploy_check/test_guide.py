@@ -39,7 +39,7 @@ def version_with(*steps, done, version=1, patch=""):
         ("abx", {}, "x"),
     ],
 )
-async def test_changed_steps(steps, options, added):
+async def test_changed_steps_resume_or_suspend_a_run_as_documented(steps, options, added):
     done = Counter()
 
     old = version_with(*"ab", done=done)

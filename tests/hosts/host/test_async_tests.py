@@ -28,7 +28,7 @@ async def uses(cluster: RunningCluster) -> None:
         cluster.run(asyncio.sleep(0))
 
 
-async def test_without_another_plugin(quorate_cluster: RunningCluster) -> None:
+async def test_an_async_test_needs_no_other_plugin(quorate_cluster: RunningCluster) -> None:
     await uses(quorate_cluster)
 
 
@@ -39,7 +39,7 @@ async def test_with_the_plugin_of_anyio(quorate_cluster: RunningCluster) -> None
 
 @pytest.mark.anyio
 @pytest.mark.quorate(hosts=3, virtual=True)
-async def test_in_virtual_time(quorate_cluster: RunningCluster) -> None:
+async def test_an_async_test_runs_in_virtual_time(quorate_cluster: RunningCluster) -> None:
     await quorate_cluster.hosts["b"].kv.put("a", 1)
     await asyncio.sleep(10)  # tidy-ok: in virtual time
     assert await quorate_cluster.hosts["c"].kv.get("a") == 1

@@ -77,7 +77,7 @@ def test_leadership_moves_once(fault: Fault) -> None:
 
 
 @pytest.mark.parametrize("fault", [all_slow, slow_follower, unreachable_follower])
-def test_leadership_stays(fault: Fault) -> None:
+def test_leadership_stays_if_the_leader_is_not_at_fault(fault: Fault) -> None:
     assert run(elections_under(fault)) == (0, 0)
 
 

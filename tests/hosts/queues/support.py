@@ -48,6 +48,11 @@ def on_three_hosts(test):
     return lambda: run_scenario(scenario())
 
 
+def run_on_three_hosts(test):
+    """`on_three_hosts` as a runner, for tests that also take fixtures."""
+    on_three_hosts(test)()
+
+
 STARTS, BROKEN = [], set()
 
 

@@ -18,7 +18,7 @@ from tests.scenarios import FAST, run_scenario
 
 
 @on_three_hosts
-async def test_each_kind_of_error(cluster, beside):
+async def test_the_kind_of_error_decides_how_a_job_is_retried(cluster, beside):
     queue, starts = cluster.hosts["a"].queue("q", retry=3), {}
     errors = {
         "own": lambda: KeyError("x"),

@@ -86,7 +86,7 @@ async def test_a_take_that_commits_after_the_deadline_starts_nothing(cluster, be
 
 
 @on_three_hosts
-async def test_take_without_waiting(cluster, _):
+async def test_a_take_without_waiting_ends_at_an_empty_queue(cluster, _):
     a, b, _ = (host.queue("q") for host in cluster.hosts.values())
     assert [job async for job in b.take(wait=False)] == []
     await a.put_many(range(3))
@@ -114,7 +114,7 @@ async def test_put_many_keeps_the_order_and_can_be_repeated(cluster, _):
 
 
 @on_three_hosts
-async def test_purge_and_delete(cluster, beside):
+async def test_purge_removes_jobs_and_delete_also_resets_the_rules(cluster, beside):
     host = cluster.hosts["a"]
     queue, other = host.queue("q", retry=1, jobs_max=700), host.queue("q2")
     jobs = await queue.put_many(range(600))

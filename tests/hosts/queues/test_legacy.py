@@ -11,7 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.commands import JOBS_VERSION
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues import test_attempts, test_queues, test_shutdown
-from tests.hosts.queues.support import on_three_hosts
+from tests.hosts.queues.support import run_on_three_hosts
 from tests.scenarios import FAST, add_old_member
 
 
@@ -38,29 +38,26 @@ def test_the_old_transactions_isolate_a_job_that_kills_its_worker(upgrade):
     test_attempts.test_only_the_job_that_kills_its_worker_is_dead_lettered(5, 3, 1, False, 2)
 
 
-def test_new_features_say_that_they_need_the_upgrade(upgrade):
-    @on_three_hosts
-    async def scenario(cluster, _):
-        host = cluster.hosts["a"]
-        queue = host.queue("q")
-        calls = (
-            lambda: queue.put(1, key="k"),
-            lambda: queue.put_many([1], expires=60),
-            lambda: host.queue("q", key_limit=1).put(1),
-            queue.purge,
-            queue.delete,
-        )
-        await queue.put_many(range(2))
-        for call in calls:
-            with pytest.raises(quorate.NotCommitted, match="needs a release that supports it"):
-                await call()
-        assert [job.value async for job in queue.take(wait=False)] == [0, 1]
-        upgrade()
-        await pause(2)
-        for call in calls:
+@pytest.mark.runner(run=run_on_three_hosts)
+async def test_new_features_say_that_they_need_the_upgrade(cluster, _, /, upgrade):
+    host = cluster.hosts["a"]
+    queue = host.queue("q")
+    calls = (
+        lambda: queue.put(1, key="k"),
+        lambda: queue.put_many([1], expires=60),
+        lambda: host.queue("q", key_limit=1).put(1),
+        queue.purge,
+        queue.delete,
+    )
+    await queue.put_many(range(2))
+    for call in calls:
+        with pytest.raises(quorate.NotCommitted, match="needs a release that supports it"):
             await call()
-
-    scenario()
+    assert [job.value async for job in queue.take(wait=False)] == [0, 1]
+    upgrade()
+    await pause(2)
+    for call in calls:
+        await call()
 
 
 @pytest.mark.parametrize(("hosts", "seed"), [(1, 0), (3, 1), (5, 2)])

@@ -33,6 +33,11 @@ def scenario(*classes, **settings):
     return make
 
 
+def run_on_hosts(test, **settings):
+    """`scenario` as a runner, for tests that also take fixtures."""
+    scenario(**settings)(test)()
+
+
 async def read(watch, quiet_s=0.5):
     """All messages, until none comes for a while."""
     found = []

@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import deletion, members, rows, unsequenced
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.topics.hosts import cut_off, publish, scenario, values
+from tests.hosts.topics.hosts import cut_off, publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import is_told
 
 
@@ -114,24 +114,23 @@ async def test_work_logs_a_purge_and_continues(cluster, a, b, c):
 
 
 @pytest.mark.parametrize("has_newcomer", [False, True])
-def test_a_busy_member_gets_what_is_published_after_a_delete(has_newcomer):
-    @scenario()
-    async def run(cluster, a, b, c):
-        topic, worker = a.topic("t"), working(b, seen := [], 3)
-        await publish(topic, [0])
-        await pause(1)
-        for value in ("deleted", 1):
-            assert await topic.delete()
-            await publish(topic, [value])
-        await publish(topic, [2, 3], consistency="eventual")
-        if has_newcomer:
-            c.topic("t").watch(group="g")
-        await pause(4)
-        assert seen == [0, 1, 2, 3]
-        assert not rows.under(a.machine, rows.RESTART)
-        worker.cancel()
-
-    run()
+@pytest.mark.runner(run=run_on_hosts)
+async def test_a_busy_member_gets_what_is_published_after_a_delete(
+    cluster, a, b, c, /, has_newcomer
+):
+    topic, worker = a.topic("t"), working(b, seen := [], 3)
+    await publish(topic, [0])
+    await pause(1)
+    for value in ("deleted", 1):
+        assert await topic.delete()
+        await publish(topic, [value])
+    await publish(topic, [2, 3], consistency="eventual")
+    if has_newcomer:
+        c.topic("t").watch(group="g")
+    await pause(4)
+    assert seen == [0, 1, 2, 3]
+    assert not rows.under(a.machine, rows.RESTART)
+    worker.cancel()
 
 
 @scenario()

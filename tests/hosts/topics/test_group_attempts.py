@@ -14,7 +14,7 @@ from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.consumer_groups import GroupConsumer
 from quorate.hosts.topics.topics import Topics
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.topics.hosts import Order, publish, scenario, values
+from tests.hosts.topics.hosts import Order, publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import dead, run_for, watch
 from tests.scenarios import FAST, run_scenario
 
@@ -211,7 +211,7 @@ async def does_nothing(self):
     ],
     ids=["suspects run together", "nothing is handed back", "every error is final"],
 )
-def test_injected_bug(bug, test, monkeypatch):
+def test_an_injected_bug_is_detected(bug, test, monkeypatch):
     monkeypatch.setattr(*bug)
     with pytest.raises(AssertionError):
         test()
@@ -232,30 +232,29 @@ async def test_a_task_group_that_fails_in_a_loop_counts(cluster, a, b, c):
 
 
 @pytest.mark.parametrize("hand_over", [False, True])
-def test_a_retry_that_is_being_claimed_at_a_shutdown_does_not_count(hand_over, monkeypatch):
-    @scenario(session_lease_s=2)
-    async def test(cluster, a, b, c):
-        await publish(a.topic("t"), ["bad"])
-        loop = watch(b, retry=Retry(2, delay=2))
-        await anext(loop)
-        await loop.fail(ValueError())
-        asking = asyncio.ensure_future(anext(loop))
-        background, claiming = b.runtime.topics.background, asyncio.Event()
-        write = background.write
+@pytest.mark.runner(run=run_on_hosts, session_lease_s=2)
+async def test_a_retry_that_is_being_claimed_at_a_shutdown_does_not_count(
+    cluster, a, b, c, /, hand_over, monkeypatch
+):
+    await publish(a.topic("t"), ["bad"])
+    loop = watch(b, retry=Retry(2, delay=2))
+    await anext(loop)
+    await loop.fail(ValueError())
+    asking = asyncio.ensure_future(anext(loop))
+    background, claiming = b.runtime.topics.background, asyncio.Event()
+    write = background.write
 
-        async def answered_late(*args):
-            claiming.set()
-            has_held = await write(*args)
-            await pause(0.5)
-            return has_held
+    async def answered_late(*args):
+        claiming.set()
+        has_held = await write(*args)
+        await pause(0.5)
+        return has_held
 
-        monkeypatch.setattr(background, "write", answered_late)
-        await claiming.wait()
-        await b.stop(hand_over=hand_over)
-        with pytest.raises(quorate.Stopped):
-            await asking
-        await pause(1)
-        claim = attempts.read_claim(*rows.under(a.machine, rows.CLAIM).values())
-        assert (claim.lease, claim.attempts) == (0, 1)
-
-    test()
+    monkeypatch.setattr(background, "write", answered_late)
+    await claiming.wait()
+    await b.stop(hand_over=hand_over)
+    with pytest.raises(quorate.Stopped):
+        await asking
+    await pause(1)
+    claim = attempts.read_claim(*rows.under(a.machine, rows.CLAIM).values())
+    assert (claim.lease, claim.attempts) == (0, 1)

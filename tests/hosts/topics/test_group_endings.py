@@ -9,7 +9,7 @@ import quorate
 from quorate import Retry
 from quorate.hosts.topics import consumer_groups, rows
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.topics.hosts import publish, scenario, values
+from tests.hosts.topics.hosts import publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import dead, run_for, watch
 
 
@@ -60,29 +60,28 @@ def test_copies_are_bounded(monkeypatch):
     ("work_s", "expected"),
     [(3, ["start", "done", "end"]), (15, ["start", "end", "start", "done", "end"])],
 )
-def test_a_shutdown_waits_for_a_handler_and_then_cancels_it(work_s, expected):
-    @scenario()
-    async def test(cluster, a, b, c):
-        events = []
+@pytest.mark.runner(run=run_on_hosts)
+async def test_a_shutdown_waits_for_a_handler_and_then_cancels_it(
+    cluster, a, b, c, /, work_s, expected
+):
+    events = []
 
-        async def handle(message):
-            events.append("start")
-            try:
-                await pause(work_s)
-                events.append("done")
-            finally:
-                await pause(0.5)
-                events.append("end")
+    async def handle(message):
+        events.append("start")
+        try:
+            await pause(work_s)
+            events.append("done")
+        finally:
+            await pause(0.5)
+            events.append("end")
 
-        await publish(a.topic("t"), ["slow"])
-        first = asyncio.ensure_future(watch(b, retry=1).work(handle))
-        await pause(1)
-        await asyncio.gather(cluster.stop_host(b), run_for(30, watch(c, retry=1).work(handle)))
-        assert isinstance(first.exception(), quorate.Stopped)
-        assert events == expected
-        assert await dead(a) == [] and not rows.under(a.machine, rows.CLAIM)
-
-    test()
+    await publish(a.topic("t"), ["slow"])
+    first = asyncio.ensure_future(watch(b, retry=1).work(handle))
+    await pause(1)
+    await asyncio.gather(cluster.stop_host(b), run_for(30, watch(c, retry=1).work(handle)))
+    assert isinstance(first.exception(), quorate.Stopped)
+    assert events == expected
+    assert await dead(a) == [] and not rows.under(a.machine, rows.CLAIM)
 
 
 @scenario()

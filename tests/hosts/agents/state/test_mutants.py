@@ -105,7 +105,9 @@ def test_a_crdt_is_done_again_by_its_operations(monkeypatch: pytest.MonkeyPatch)
     fails(counted_once(), run_scenario)
 
 
-def test_nothing_is_counted(harness: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unchecked_quota_is_detected(
+    harness: StateCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def nothing(progress: Any, buffer: Any) -> StateUsage:
         return StateUsage(0, 0, {})
 
