@@ -18,8 +18,10 @@ from typing import Any
 @contextmanager
 def collected_once() -> Generator[None]:
     """Disable garbage collection during the block, and collect once afterwards."""
+    was_enabled, was_frozen = gc.isenabled(), gc.get_freeze_count() > 0
     gc.disable()
-    gc.freeze()
+    if not was_frozen:  # `unfreeze` would also undo the caller's freeze
+        gc.freeze()
     tell = sys.unraisablehook
 
     def hear(problem: Any) -> None:
@@ -36,5 +38,7 @@ def collected_once() -> Generator[None]:
                 gc.collect()
     finally:
         sys.unraisablehook = tell
-        gc.unfreeze()
-        gc.enable()
+        if not was_frozen:
+            gc.unfreeze()
+        if was_enabled:
+            gc.enable()
