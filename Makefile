@@ -15,7 +15,7 @@ SLOWEST := --durations 30
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-frameworks test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-replay test-frameworks test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -46,6 +46,10 @@ test-quick: $(READY) ## a sample of every layer, in under two minutes
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.14
 	@$(MAKE) --no-print-directory test PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
+
+test-replay: ## run only the tests that depend on asyncio's internals on another Python
+	@$(MAKE) --no-print-directory setup PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
+	$(PYTHON_VENV)/bin/python -m pytest -n 2 -m replay
 
 test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
 	$(PY) -m tests.suites

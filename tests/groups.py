@@ -19,7 +19,7 @@ def markers_of(path):
 def pytest_ignore_collect(collection_path, config):
     # `-m` alone would import every test file in every worker of every group.
     group = config.option.markexpr
-    if group in {*GROUPS, "computed", "quick"} and collection_path.match("test_*.py"):
+    if group in {*GROUPS, "computed", "quick", "replay"} and collection_path.match("test_*.py"):
         return group not in markers_of(collection_path) or None
     return None
 

@@ -15,6 +15,8 @@ from quorate.chaos.virtual.programs.generate import generate
 from quorate.chaos.virtual.programs.listing import listing
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
 
+pytestmark = pytest.mark.replay
+
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 BATCHES = 100 if SOAK else 4
 SMALL_BATCH = 10

@@ -10,6 +10,8 @@ from quorate.hosts.agents.runs.replay import asyncio_internals
 from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
 from tests.hosts.agents.runs.hosts import one_on_b
 
+pytestmark = pytest.mark.replay
+
 
 class Plain(quorate.Agent):
     @quorate.durable

@@ -11,7 +11,7 @@ from tests.hosts.agents.runs import scripted
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import CODE, EFFECTS, Scripted, do, play, step, take_back
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.runner(run=play), pytest.mark.replay]
 
 
 @dataclass

@@ -19,6 +19,8 @@ from tests.hosts.agents.runs.children_support import (
 )
 from tests.hosts.agents.runs.hosts import pause
 
+pytestmark = pytest.mark.replay
+
 
 async def child(agent, recipient, label):
     await agent.agents.get(Worker, recipient).work(label)

@@ -9,7 +9,7 @@ from quorate.hosts.agents.runs import executor
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, do, play, real_io, step
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.runner(run=play), pytest.mark.replay]
 
 
 async def first_of(**racers):

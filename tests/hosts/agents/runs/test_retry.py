@@ -9,6 +9,8 @@ import quorate
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
 
+pytestmark = pytest.mark.replay
+
 
 def fails_once(name, seconds=0.0):
     async def call():
