@@ -16,7 +16,7 @@ class WrongStatement(TypeError, AttributeError):
     """
 
 
-class Unsupported:
+class UnsupportedEnter:
     """Stands in for `__enter__` or `__aenter__`, and raises an error when it is looked up.
 
     The matching exit method stays undefined, so type checkers and `isinstance` still reject the
@@ -30,17 +30,17 @@ class Unsupported:
         raise WrongStatement(self._message)
 
 
-def needs_async_with(what: str) -> Unsupported:
+def needs_async_with(what: str) -> UnsupportedEnter:
     """Return the `__enter__` of an async context manager, which the error calls `what`."""
-    return Unsupported(
+    return UnsupportedEnter(
         f"{what} is asynchronous: write `async with` instead of `with`, or use quorate.sync in a "
         "program without an event loop"
     )
 
 
-def needs_plain_with() -> Unsupported:
+def needs_plain_with() -> UnsupportedEnter:
     """Return the `__aenter__` of a context manager of `quorate.sync`."""
-    return Unsupported(
+    return UnsupportedEnter(
         "the objects of quorate.sync block: write `with` instead of `async with`, or use "
         "quorate.connect() or quorate.Host in async code"
     )

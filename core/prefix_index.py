@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 
-class Prefixes(Generic[T]):
+class PrefixIndex(Generic[T]):
     """Items indexed by prefix. An empty index is false."""
 
     __slots__ = ("_by_prefix", "_lengths")

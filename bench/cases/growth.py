@@ -37,7 +37,7 @@ ROOM_RATIO = 1.5
 SETTLE_WITHIN_S = 120.0
 
 
-class Thing(NamedTuple):
+class Item(NamedTuple):
     """A kind of item and its operations, as (operation, in flight). 0 in flight means bursts."""
 
     name: str
@@ -45,10 +45,10 @@ class Thing(NamedTuple):
 
 
 THINGS = (
-    Thing("keys", (("linearizable read", IN_FLIGHT), ("strong write", IN_FLIGHT))),
-    Thing("store", (("local read", 0), ("eventual write", IN_FLIGHT))),
-    Thing("names", (("look-up of a name", 0), ("registration", IN_FLIGHT))),
-    Thing("agents", (("look-up of an agent", 0), ("ask", IN_FLIGHT))),
+    Item("keys", (("linearizable read", IN_FLIGHT), ("strong write", IN_FLIGHT))),
+    Item("store", (("local read", 0), ("eventual write", IN_FLIGHT))),
+    Item("names", (("look-up of a name", 0), ("registration", IN_FLIGHT))),
+    Item("agents", (("look-up of an agent", 0), ("ask", IN_FLIGHT))),
 )
 
 
@@ -103,7 +103,7 @@ async def writes_of(context: Context, group: GrowthGroup, found: dict[str, Any])
 # --- items ----------------------------------------------------------------------------------------
 
 
-async def grow(context: Context, group: GrowthGroup, thing: Thing, found: dict[str, Any]) -> None:
+async def grow(context: Context, group: GrowthGroup, thing: Item, found: dict[str, Any]) -> None:
     """Fill the group step by step; a row for each operation at each size."""
     await group.prepare(agents=thing.name == "agents")
     before, have, each_bytes = group.memory_mb(), 0, 0.0
@@ -138,7 +138,7 @@ async def grow(context: Context, group: GrowthGroup, thing: Thing, found: dict[s
             )
 
 
-async def _settled(group: GrowthGroup, thing: Thing) -> None:
+async def _settled(group: GrowthGroup, thing: Item) -> None:
     """Wait until all hosts have the data and idle agents are passivated."""
     for host in group.hosts:
         await group.wait_caught_up(host, SETTLE_WITHIN_S)

@@ -67,7 +67,7 @@ CASES = (
 )
 
 
-class Alone(NamedTuple):
+class LmdbCase(NamedTuple):
     """A py-lmdb case. `beside` names the quorate case that it is compared with."""
 
     name: str
@@ -77,10 +77,10 @@ class Alone(NamedTuple):
 
 
 ALONE = (
-    Alone("read transaction and get", "local reads", "get", 1),
-    Alone(f"commit of {PER_COMMIT} puts, synced", "eventual writes", "put", PER_COMMIT),
-    Alone("commit of 1 put, synced", "one client, eventual write", "put", 1),
-    Alone(
+    LmdbCase("read transaction and get", "local reads", "get", 1),
+    LmdbCase(f"commit of {PER_COMMIT} puts, synced", "eventual writes", "put", PER_COMMIT),
+    LmdbCase("commit of 1 put, synced", "one client, eventual write", "put", 1),
+    LmdbCase(
         f"commit of {PER_COMMIT} read-add-puts, synced", "CRDT increments", "increment", PER_COMMIT
     ),
 )
@@ -122,7 +122,7 @@ async def _one(context: Context, group: StoreGroup, case: Case) -> tuple[Load, d
     return load, extra
 
 
-async def _alone(context: Context, folder: Path, alone: Alone) -> Load:
+async def _alone(context: Context, folder: Path, alone: LmdbCase) -> Load:
     """py-lmdb in as many processes as there are hosts."""
     children: list[Child] = []
     try:

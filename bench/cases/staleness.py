@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from quorate.bench.cases.base import Context
 from quorate.bench.cases.probes import probe_group
-from quorate.bench.load.ages import Ages, Read, Written, ages
+from quorate.bench.load.ages import Ages, Read, WriteTimes, ages
 from quorate.bench.report.figures import median
 from quorate.bench.systems.processes import LOAD_GRACE_S
 from quorate.bench.systems.store_group import ProbeGroup
@@ -45,7 +45,7 @@ CASES = (
 )
 
 
-class Seen(NamedTuple):
+class StalenessResult(NamedTuple):
     """The result of one repetition of a case."""
 
     ages: Ages
@@ -55,7 +55,7 @@ class Seen(NamedTuple):
 
 async def ask(context: Context) -> None:
     """Every case, `repetitions` times; histograms are joined."""
-    found: dict[Case, list[Seen]] = {}
+    found: dict[Case, list[StalenessResult]] = {}
     for repetition in range(context.plan.repetitions):
         async with probe_group(context) as group:
             for case in CASES:
@@ -74,7 +74,7 @@ async def ask(context: Context) -> None:
                 )
 
 
-async def _one(context: Context, group: ProbeGroup, case: Case, key: str) -> Seen:
+async def _one(context: Context, group: ProbeGroup, case: Case, key: str) -> StalenessResult:
     key, plan = f"{key}/{case.written}", context.plan
     writer, *readers = group.hosts
     async with writing(group, writer, key, case.written, plan.versions_per_s) as written:
@@ -82,13 +82,13 @@ async def _one(context: Context, group: ProbeGroup, case: Case, key: str) -> See
             group, readers, key, case, per_s=READS_PER_S, seconds=plan.seconds, bound_ms=BOUND_MS
         )
     took_s = (written[-1].acknowledged_ns - written[0].called_ns) / 1e9
-    return Seen(ages(written, reads), refused, len(written) / took_s)
+    return StalenessResult(ages(written, reads), refused, len(written) / took_s)
 
 
 @asynccontextmanager
 async def writing(
     group: ProbeGroup, host: str, key: str, level: str, per_s: float, *, padded: bool = False
-) -> AsyncGenerator[list[Written]]:
+) -> AsyncGenerator[list[WriteTimes]]:
     """Have `host` write versions of a new key, from before the block starts until it ends.
 
     The list that this yields is filled when the block ends. With `padded`, each version includes a
@@ -96,12 +96,12 @@ async def writing(
     """
     fields = {"key": key, "level": level, "per_s": per_s, "padded": padded}
     task = asyncio.create_task(group.call(host, "write_versions", timeout_s=WRITE_MAX_S, **fields))
-    written: list[Written] = []
+    written: list[WriteTimes] = []
     try:
         await group.call(host, "versions_begun", key=key)
         yield written
         await group.call(host, "stop_versions", key=key)
-        written.extend(Written(*row) for row in (await task)["rows"])
+        written.extend(WriteTimes(*row) for row in (await task)["rows"])
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
@@ -135,7 +135,7 @@ async def reading(
     return [Read(*row) for answer in answers for row in answer["rows"]], dict(refused)
 
 
-def row(case: Case, seen: list[Seen]) -> dict[str, Any]:
+def row(case: Case, seen: list[StalenessResult]) -> dict[str, Any]:
     """One line of the result; the whole histograms are in it."""
     whole = Ages()
     for one in seen:

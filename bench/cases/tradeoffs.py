@@ -20,7 +20,7 @@ from quorate.bench.cases.base import Context
 from quorate.bench.cases.levels import MANY
 from quorate.bench.cases.probes import KEYS, probe_group
 from quorate.bench.cases.staleness import Case, reading, writing
-from quorate.bench.load.ages import Ages, Read, Written, ages
+from quorate.bench.load.ages import Ages, Read, WriteTimes, ages
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.load.trials import Trial, together
 from quorate.bench.report.lookup import divided
@@ -248,10 +248,10 @@ class _Run:
     @asynccontextmanager
     async def _writers(
         self, n: int, hosts: tuple[str, ...]
-    ) -> AsyncGenerator[dict[str, list[Written]]]:
+    ) -> AsyncGenerator[dict[str, list[WriteTimes]]]:
         """Have each host write one key per write level. Yield the writes by key."""
         per_s = PARTITION_RATE_RATIO * self._settings.rate(WRITES_PER_S)
-        written: dict[str, list[Written]] = {}
+        written: dict[str, list[WriteTimes]] = {}
         async with AsyncExitStack() as stack:
             for host in hosts:
                 for level in WRITE_LEVELS:

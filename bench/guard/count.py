@@ -23,7 +23,7 @@ SHAPES = ((1, 40), (64, 6))
 WARM_WRITES = 128
 
 
-class Steps:
+class WorkCounter:
     """A context manager that counts the work of the current thread.
 
     Warm the code up first: Python 3.13 reports a function's steps only from its second traced call.
@@ -37,7 +37,7 @@ class Steps:
         self._encoders: set[CodeType] = {codec.dumps.__code__, codec.encode_value.__code__}
         self._spawner: CodeType = asyncio.BaseEventLoop.create_task.__code__
 
-    def __enter__(self) -> Steps:
+    def __enter__(self) -> WorkCounter:
         sys.settrace(self._on_call)
         return self
 
@@ -79,11 +79,11 @@ async def _count(
     found: dict[str, float] = {}
     try:
         leader = await group.start()
-        with Steps():
+        with WorkCounter():
             await group.wave(leader, WARM_WRITES, VALUE)
         for at_once, times in SHAPES:
             frames, sent, commits = group.frames, group.wire_bytes, group.commits
-            with Steps() as steps:
+            with WorkCounter() as steps:
                 for _ in range(times):
                     await group.wave(leader, at_once, VALUE)
             sums = {

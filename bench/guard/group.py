@@ -20,7 +20,7 @@ from quorate.core import codec
 from quorate.core.clock import Scheduler
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.machine.store import TABLES as STATE_TABLES
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.hooks import Hooks
@@ -28,7 +28,7 @@ from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import TABLES as LOG_TABLES
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.state import Results
-from quorate.core.raft.state_adapter import MachineState
+from quorate.core.raft.state_adapter import StateAdapter
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, frame
 from quorate.core.wire.limits import WireLimits
 
@@ -52,7 +52,7 @@ class Generations:
     def remove_others(self, keep: str) -> None: ...
 
 
-class Seat(Hooks):
+class CountedMember(Hooks):
     """One member: production components on a simulated disk and network."""
 
     def __init__(self, name: str, group: CountedGroup) -> None:
@@ -65,7 +65,7 @@ class Seat(Hooks):
         self.log = MemoryEngine(LOG_TABLES, scheduler, disk)
         journal = Journal(self.log)
         journal.bootstrap(Configuration.of([Member(host, f"{host}:1") for host in HOSTS]))
-        self.state = MachineState(
+        self.state = StateAdapter(
             generations=Generations(disk, scheduler),
             generation=journal.generation,
             snapshots=lambda engine: MemorySnapshotStore(
@@ -80,7 +80,7 @@ class Seat(Hooks):
             clock=clock,
             scheduler=scheduler,
             rng=rng,
-            own_loop=OwnLoop(loop, "the group"),
+            own_loop=LoopGuard(loop, "the group"),
         )
         self.kv = KV(self.group)
         self.driver = RaftDriver(
@@ -152,7 +152,7 @@ class CountedGroup:
         self.frames = 0
         self.wire_bytes = 0
         self.extra: Callable[[], object] | None = None
-        self.seats = {name: Seat(name, self) for name in HOSTS}
+        self.seats = {name: CountedMember(name, self) for name in HOSTS}
         self._written = 0
 
     @property
@@ -160,7 +160,7 @@ class CountedGroup:
         """Flushes of all three logs: each is one synced commit."""
         return sum(int(cast(Any, seat.log.statistics())["commits"]) for seat in self.seats.values())
 
-    async def start(self) -> Seat:
+    async def start(self) -> CountedMember:
         """Start the members and return the leader. Raises `TimeoutError`."""
         for seat in self.seats.values():
             seat.start()
@@ -171,14 +171,14 @@ class CountedGroup:
                         return seat
                 await asyncio.sleep(CHECK_S)
 
-    async def wave(self, seat: Seat, writes: int, value: bytes) -> None:
+    async def wave(self, seat: CountedMember, writes: int, value: bytes) -> None:
         """Make `writes` concurrent strong writes and wait until all are acknowledged."""
         first, self._written = self._written, self._written + writes
         await asyncio.gather(
             *(self._put(seat, f"key/{(first + n) % 10_000}", value) for n in range(writes))
         )
 
-    async def _put(self, seat: Seat, key: str, value: bytes) -> None:
+    async def _put(self, seat: CountedMember, key: str, value: bytes) -> None:
         if self.extra is not None:
             self.extra()
         await seat.kv.put(key, value)

@@ -6,7 +6,7 @@ loop, network and disks, so a change to those can also require a new baseline.
 
 from __future__ import annotations
 
-from quorate.bench.guard.count import Steps
+from quorate.bench.guard.count import WorkCounter
 from quorate.bench.simulated.cluster import metered_cluster
 from quorate.bench.simulated.costs import SETTLE_S
 from quorate.bench.simulated.loads import Subject, perform, start_agents, start_workers
@@ -33,12 +33,12 @@ def count_operation(operation: str) -> dict[str, float]:
             start_workers(cluster, callers_max // HOSTS)
         elif operation == "step":
             start_agents(cluster, callers_max)
-        with Steps():
+        with WorkCounter():
             perform(cluster, operation, callers_max, 2)
         for callers, rounds in SHAPES:
             cluster.advance(SETTLE_S)
             before, commands, entries = cluster.usage(), cluster.commands(), cluster.entries()
-            with Steps() as steps:
+            with WorkCounter() as steps:
                 perform(cluster, operation, callers, rounds)
                 cluster.advance(TAIL_S)
             used = cluster.usage_since(before).values()

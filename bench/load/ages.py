@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from quorate.bench.load.histogram import Histogram
 
 
-class Written(NamedTuple):
+class WriteTimes(NamedTuple):
     """The times of one write, in nanoseconds."""
 
     called_ns: int
@@ -67,7 +67,7 @@ class Ages:
         }
 
 
-def ages(written: Sequence[Written], reads: Iterable[Read]) -> Ages:
+def ages(written: Sequence[WriteTimes], reads: Iterable[Read]) -> Ages:
     """Compute the histograms. `written[n]` is the write of version n + 1."""
     acknowledged = [one.acknowledged_ns for one in written]
     age_ns: list[int] = []

@@ -26,7 +26,7 @@ UNANSWERED_AFTER_S = 10.0
 
 
 @dataclass(slots=True)
-class Paced:
+class OpenLoopResult:
     """The result of an open-loop load.
 
     `load` holds the operations that were due in the window and completed. `missed` counts those
@@ -50,7 +50,7 @@ async def paced(
     ops_max: int = IN_FLIGHT_MAX_OPS,
     clock_ns: Callable[[], int] = time.perf_counter_ns,
     sleep: Callable[[float], Awaitable[object]] = asyncio.sleep,
-) -> Paced:
+) -> OpenLoopResult:
     """Start `per_s` operations per second, each as a task, with at most `ops_max` in flight.
 
     Wait for those due in the `seconds` after the warm-up, and return their results.
@@ -100,7 +100,7 @@ async def paced(
             failures.append(f"TimeoutError: not answered {UNANSWERED_AFTER_S:g} s after the end")
     text = failures[-1] if failures else ""
     load = Load(len(samples), len(failures), seconds, Histogram.of(samples), text)
-    return Paced(load, missed, late)
+    return OpenLoopResult(load, missed, late)
 
 
 async def paced_in_a_row(
@@ -111,7 +111,7 @@ async def paced_in_a_row(
     seconds: float,
     clock_ns: Callable[[], int] = time.perf_counter_ns,
     sleep: Callable[[float], Awaitable[object]] = asyncio.sleep,
-) -> Paced:
+) -> OpenLoopResult:
     """Like `paced`, for operations that are answered from memory.
 
     They run sequentially in one task, because a task each would cost more than the call. Operations
@@ -144,4 +144,4 @@ async def paced_in_a_row(
         number = due
     text = failures[-1] if failures else ""
     load = Load(len(samples), len(failures), seconds, Histogram.of(samples), text)
-    return Paced(load, missed)
+    return OpenLoopResult(load, missed)

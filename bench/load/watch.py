@@ -18,7 +18,7 @@ FAILURES_SHOWN_MAX = 3
 TEXT_CHARS_MAX = 200
 
 
-class Watched:
+class ProbedAgent:
     """What is known of one agent."""
 
     __slots__ = ("acknowledged", "answers", "failures", "first", "host", "lost")
@@ -34,7 +34,7 @@ class Watched:
         self.lost = 0
 
 
-class Watch:
+class AgentProber:
     """Watches agents. `calls` maps each name to a function that returns `[host, count]`."""
 
     def __init__(
@@ -46,7 +46,7 @@ class Watch:
         self._calls = calls
         self._interval_s = interval_s
         self._timeout_s = timeout_s
-        self.agents = {name: Watched() for name in calls}
+        self.agents = {name: ProbedAgent() for name in calls}
         self._tasks: list[asyncio.Task[None]] = []
         self._left = ""
         """The host that agents are expected to leave, or "" outside `elsewhere`."""

@@ -28,7 +28,7 @@ MAP_BYTES = 256 * 1024 * 1024
 READS_PER_SAMPLE = 64
 
 
-class Alone:
+class LmdbBaseline:
     """One environment."""
 
     def __init__(self, folder: str) -> None:
@@ -99,7 +99,7 @@ class Alone:
 
 
 async def main(settings: dict[str, Any]) -> None:
-    await serve({"load": Alone(settings["data"]).load})
+    await serve({"load": LmdbBaseline(settings["data"]).load})
 
 
 if __name__ == "__main__":

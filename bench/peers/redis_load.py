@@ -29,7 +29,7 @@ KEPT = (b"MAXLEN", b"~", b"100000")
 """Keep as many messages as a quorate topic does."""
 
 
-class Waited:
+class WaitWrites:
     """Writes on one connection that are acknowledged when `replicas` have them.
 
     They must have them in memory, or with `synced` on disk.
@@ -113,7 +113,7 @@ def operation(
     if command["op"] == "publish":
         return lambda n: connections[n % over].send(b"XADD", b"topic", *KEPT, b"*", b"v", value)
     is_job, replicas = command["op"] == "job", command["replicas"]
-    writers = [Waited(one, replicas, synced=is_job) if replicas else one for one in connections]
+    writers = [WaitWrites(one, replicas, synced=is_job) if replicas else one for one in connections]
     if not is_job:
         return lambda n: writers[n % over].send(b"SET", keys[n % count], value)
     if replicas and over > 1:  # a wait blocks its connection, so the reads get their own
@@ -121,7 +121,7 @@ def operation(
     return lambda n: _job(writers[n % over], connections[n % over], value)
 
 
-async def _job(writer: Connection | Waited, reader: Connection, value: bytes) -> None:
+async def _job(writer: Connection | WaitWrites, reader: Connection, value: bytes) -> None:
     """Enqueue a job, read a job and acknowledge it."""
     await writer.send(b"XADD", JOBS, *KEPT, b"*", b"v", value)
     taken: Any = await reader.send(

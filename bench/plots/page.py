@@ -46,7 +46,7 @@ nav a, a { color: inherit; }
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class RenderedResult:
     """One result: its report, and its plots as (title, SVG)."""
 
     name: str
@@ -55,7 +55,7 @@ class Shown:
     drawn: list[tuple[str, str]]
 
 
-def page(shown: list[Shown]) -> str:
+def page(shown: list[RenderedResult]) -> str:
     """The whole document."""
     links = " · ".join(f'<a href="#{_id(one.name)}">{html.escape(one.name)}</a>' for one in shown)
     parts = "\n".join(_part(one) for one in shown)
@@ -70,7 +70,7 @@ def page(shown: list[Shown]) -> str:
     )
 
 
-def _part(one: Shown) -> str:
+def _part(one: RenderedResult) -> str:
     figures = "\n".join(
         f"<figure><figcaption>{html.escape(title)}</figcaption>{inlined(svg, title)}</figure>"
         for title, svg in one.drawn

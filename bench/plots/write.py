@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from matplotlib.figure import Figure
 
 from quorate.bench.plots import load_plots, style, tradeoff
-from quorate.bench.plots.page import Shown, page
+from quorate.bench.plots.page import RenderedResult, page
 from quorate.bench.report.blocks import Block, Heading, Prose, as_markdown
 from quorate.bench.report.document import report
 from quorate.bench.results_file import NotWritten, put_in_place
@@ -51,7 +51,7 @@ PICTURES = (
 def write(results: dict[str, dict[str, Any]], folder: Path) -> list[str]:
     """Write the named results to `folder` and return lines to print. Raises `NotWritten`."""
     messages: list[str] = []
-    shown: list[Shown] = []
+    shown: list[RenderedResult] = []
     for name, result in results.items():
         blocks = report(result)
         command = result.get("command", "")
@@ -69,7 +69,7 @@ def write(results: dict[str, dict[str, Any]], folder: Path) -> list[str]:
             messages += [f"{folder / stem}.png, .svg: {picture.title}"]
         put_in_place(folder / f"{name}.md", as_markdown([*opening, *blocks]) + "\n")
         messages += [f"{folder / name}.md", *(f"{name} has nothing for: {one}" for one in missing)]
-        shown.append(Shown(name, result, blocks, drawn))
+        shown.append(RenderedResult(name, result, blocks, drawn))
     put_in_place(folder / PAGE, page(shown))
     return [*messages, f"{folder / PAGE}"]
 

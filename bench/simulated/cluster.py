@@ -15,7 +15,7 @@ from typing import NamedTuple
 import quorate
 from quorate.chaos.virtual.learners import admit, configure
 from quorate.chaos.virtual.machine import Machine
-from quorate.chaos.virtual.network import Weather
+from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.world import World
 
 HOP_S = 0.0002
@@ -46,7 +46,7 @@ class MeteredCluster:
     """
 
     def __init__(self, count: int, learners: int = 0) -> None:
-        weather = Weather(
+        weather = LinkProfile(
             delay_min_s=HOP_S, delay_max_s=HOP_S, spike_probability=0, bytes_per_s=1e9
         )
         self.world = world = World(0, 0, weather=weather)

@@ -29,7 +29,7 @@ ETCD_HOW = (
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class PeerStatus:
     """One peer. `how` says how to install it, or what the first run installs automatically."""
 
     name: str
@@ -38,20 +38,20 @@ class Found:
     how: str = ""
 
 
-def peers() -> list[Found]:
+def peers() -> list[PeerStatus]:
     """Probe every peer and the tools it needs. This takes about a second."""
-    found: list[Found] = []
+    found: list[PeerStatus] = []
     for name, kind in {**SYSTEMS, **AGENT_SYSTEMS}.items():
         if name == OURS:
             continue
         found.append(_probe(name, kind))
         if name == "etcd":
             found.append(_etcd_driver())
-    found.append(Found("py-lmdb", "here", machine.library_version("lmdb") or "unknown"))
+    found.append(PeerStatus("py-lmdb", "here", machine.library_version("lmdb") or "unknown"))
     return found
 
 
-def lines(found: list[Found]) -> list[str]:
+def lines(found: list[PeerStatus]) -> list[str]:
     """Format one or two lines for each peer."""
     width = max(len(one.name) for one in found)
     rows: list[str] = []
@@ -63,57 +63,57 @@ def lines(found: list[Found]) -> list[str]:
     return rows
 
 
-def as_json(found: list[Found]) -> list[dict[str, Any]]:
+def as_json(found: list[PeerStatus]) -> list[dict[str, Any]]:
     """Plain values: name, state, version, how."""
     return [asdict(one) for one in found]
 
 
-def _checked(name: str, kind: Any) -> Found:
+def _checked(name: str, kind: Any) -> PeerStatus:
     """Probe a peer whose `check` has no side effects."""
     try:
         kind.check()
     except Missing as missing:
         text = str(missing)
-        return Found(name, "missing", how=ETCD_HOW if text.startswith("etcd is not") else text)
+        return PeerStatus(name, "missing", how=ETCD_HOW if text.startswith("etcd is not") else text)
     try:
-        return Found(name, "here", str(kind.configuration().get("version", "")))
+        return PeerStatus(name, "here", str(kind.configuration().get("version", "")))
     except (OSError, subprocess.SubprocessError) as error:
-        return Found(name, "missing", how=f"it is on PATH and does not run: {error}")
+        return PeerStatus(name, "missing", how=f"it is on PATH and does not run: {error}")
 
 
-def _etcd() -> Found:
+def _etcd() -> PeerStatus:
     path = shutil.which("etcd")
     if path is None:
-        return Found("etcd", "missing", how=ETCD_HOW)
+        return PeerStatus("etcd", "missing", how=ETCD_HOW)
     try:
-        return Found("etcd", "here", etcd_version())
+        return PeerStatus("etcd", "here", etcd_version())
     except (OSError, subprocess.SubprocessError) as error:
-        return Found("etcd", "missing", how=f"{path} does not run: {error}")
+        return PeerStatus("etcd", "missing", how=f"{path} does not run: {error}")
 
 
-def _etcd_driver() -> Found:
+def _etcd_driver() -> PeerStatus:
     name = "etcd's Go load driver"
     if any(peer_python.cache_folder().glob("etcd_load-*")):
-        return Found(name, "here")
+        return PeerStatus(name, "here")
     if shutil.which("go") is None:
         how = "it is built with Go, which is not on PATH: apt-get install golang-go"
-        return Found(name, "missing", how=how)
-    return Found(name, "first run", how="the first run with etcd builds it with go build")
+        return PeerStatus(name, "missing", how=how)
+    return PeerStatus(name, "first run", how="the first run with etcd builds it with go build")
 
 
-def _in_python_of_its_own(peer: peer_python.Peer) -> Found:
+def _in_python_of_its_own(peer: peer_python.Peer) -> PeerStatus:
     wanted = peer.packages[0]
     try:
         python, ready = peer_python.locate(peer)
     except Missing as missing:
-        return Found(peer.name, "missing", how=str(missing))
+        return PeerStatus(peer.name, "missing", how=str(missing))
     if ready:
-        return Found(peer.name, "here", peer_python.installed_version(python, peer.name))
+        return PeerStatus(peer.name, "here", peer_python.installed_version(python, peer.name))
     how = f"the first run with it installs {wanted} into the user's cache, for {python.name}"
-    return Found(peer.name, "first run", how=how)
+    return PeerStatus(peer.name, "first run", how=how)
 
 
-def _probe(name: str, kind: type[object]) -> Found:
+def _probe(name: str, kind: type[object]) -> PeerStatus:
     if name == "etcd":
         return _etcd()
     if name == "celery":
@@ -124,11 +124,11 @@ def _probe(name: str, kind: type[object]) -> Found:
         if issubclass(kind, postgres.OnPostgres):
             postgres.postgres_folder()
     except Missing as missing:
-        return Found(name, "missing", how=str(missing))
+        return PeerStatus(name, "missing", how=str(missing))
     return replace(_in_python_of_its_own(kind.peer), name=name)
 
 
-def _celery() -> Found:
+def _celery() -> PeerStatus:
     redis = _checked("celery", SYSTEMS["redis"])
     return redis if redis.state == "missing" else _in_python_of_its_own(celery_system.PEER)
 

@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 from quorate.bench.load.bursts import bursts
 from quorate.bench.load.closed_loop import Load, answer_load, call_each
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.load.watch import Watch
+from quorate.bench.load.watch import AgentProber
 from quorate.chaos.process.worker import Command
 
 Call = Callable[[int], Awaitable[Any]]
@@ -32,7 +32,7 @@ class AgentCommands(ABC):
         *("hurry", "watched", "unwatch"),
     )
 
-    _watch: Watch | None = None
+    _watch: AgentProber | None = None
 
     # --- implemented by each system ---------------------------------------------------------------
 
@@ -113,11 +113,11 @@ class AgentCommands(ABC):
     async def watch(self, command: Command) -> dict[str, Any]:
         """Call each named agent every `interval_s` until `unwatch`."""
         calls = {name: self.call(name, command["op"]) for name in command["names"]}
-        self._watch = Watch(calls, command["interval_s"], command["ask_timeout_s"])
+        self._watch = AgentProber(calls, command["interval_s"], command["ask_timeout_s"])
         await self._watch.start(command["within_s"])
         return {}
 
-    def _present_watch(self) -> Watch:
+    def _present_watch(self) -> AgentProber:
         if self._watch is None:
             raise LookupError("nothing is watched")
         return self._watch

@@ -26,7 +26,7 @@ RETRY_AFTER_S = 0.1
 Calls = Callable[[int], Awaitable[object]]
 
 
-class _Writing:
+class _WriterState:
     """The state of `write_versions`: whether it has begun and whether it should stop."""
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class ProbeCommands(StoreCommands):
 
     def __init__(self, host: quorate.Host) -> None:
         super().__init__(host)
-        self._writers: defaultdict[str, _Writing] = defaultdict(_Writing)
+        self._writers: defaultdict[str, _WriterState] = defaultdict(_WriterState)
 
     def _calls(self, op: str, level: str) -> Calls:
         """Return a function that makes the n-th call, as in the closed loop."""

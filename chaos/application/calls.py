@@ -25,7 +25,7 @@ from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.runs.replay.body import Body
-from quorate.hosts.agents.runs.step_runner import Job, StepWork
+from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.queues.handler_runner import Worker
 
@@ -90,7 +90,7 @@ class Listener(Protocol):
 
 def observing(listener: Listener) -> list[Change]:
     """Return the patches that report the application's calls to `listener`."""
-    methods = [(cls, name, _Observed(method, listener)) for cls, name, method in _methods()]
+    methods = [(cls, name, _ObservedMethod(method, listener)) for cls, name, method in _methods()]
     return [*methods, *_messages(listener), *_work(listener)]
 
 
@@ -114,7 +114,7 @@ def _is_class_of(value: object, module: str) -> bool:
     return isinstance(value, type) and value.__module__.startswith(module)
 
 
-class _Observed:
+class _ObservedMethod:
     """A method that is observed if the application looks it up.
 
     The lookup is the only moment at which the application's line is certainly on the stack: a
@@ -249,7 +249,7 @@ def _work(listener: Listener) -> list[Change]:
 
     A step ends twice: when its function returns, and when its result has been committed.
     """
-    handle, step, attempt = vars(Worker)["_call"], Body.step, vars(StepWork)["_call"]
+    handle, step, attempt = vars(Worker)["_call"], Body.step, vars(StepRunner)["_call"]
 
     async def handled(worker: Worker, attempt: Any, value: Any) -> Any:
         call = Call(_running_host(), "work", f"job handler({_short.repr(value)})", "")
@@ -264,7 +264,7 @@ def _work(listener: Listener) -> list[Change]:
         call = Call(_running_host(), "work", text, _source(frame), run=body.id)
         return await _observe(listener, call, lambda: step(body, name, *args, **kwargs))
 
-    async def attempted(work: StepWork, job: Job, stop: Any) -> Any:
+    async def attempted(work: StepRunner, job: RunningStep, stop: Any) -> Any:
         if job.call.is_internal:
             return await attempt(work, job, stop)
         agent, run = attrgetter("_activation.name", "_journal.id")(work)
@@ -272,7 +272,7 @@ def _work(listener: Listener) -> list[Change]:
         call = Call(_running_host(), "work", text, "", agent, method=fn or "step", run=run)
         return await _observe(listener, call, lambda: attempt(work, job, stop))
 
-    return [(Worker, "_call", handled), (Body, "step", stepped), (StepWork, "_call", attempted)]
+    return [(Worker, "_call", handled), (Body, "step", stepped), (StepRunner, "_call", attempted)]
 
 
 def _caller() -> FrameType:

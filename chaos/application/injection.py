@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.chaos.application.calls import Call, Role, observing
-from quorate.chaos.application.targeted_faults import AIMED, EARLY, OPENING, Aimed, Aimer
+from quorate.chaos.application.targeted_faults import AIMED, EARLY, OPENING, Aimed, Targeter
 from quorate.chaos.application.timeline import Timeline
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import FAULTS, KILLS, PER_S, PLAN_S, VirtualCluster
 from quorate.chaos.virtual.faults import CLOCKS, possible
-from quorate.chaos.virtual.nemesis import Trouble, plan
+from quorate.chaos.virtual.nemesis import FaultSpec, plan
 
 AIMED_SHARE = 0.4
 """The rate of each kind of aimed fault, as a share of the rate of random faults."""
@@ -93,7 +93,7 @@ class Injection:
         self.struck: list[str] = []
         self.met = False
         self.calls = 0
-        self._aimer = Aimer(cluster)
+        self._aimer = Targeter(cluster)
         self._armed: dict[str, _Armed] = {}
         self._last_calls: dict[tuple[Role, str], tuple[float, Call]] = {}
         self._runs = 0
@@ -193,7 +193,7 @@ class Injection:
         kinds = self._aimed_kinds
         rng = random.Random(f"early {seed}")
         early = [
-            Trouble(0.0, kind, rng.getrandbits(32))
+            FaultSpec(0.0, kind, rng.getrandbits(32))
             for kind in kinds
             if kind in EARLY and rng.random() < EARLY_PROBABILITY
         ]
@@ -205,7 +205,7 @@ class Injection:
             else:
                 self._arm(f"a{number}", fault)
 
-    def _strike(self, name: str, fault: Trouble) -> None:
+    def _strike(self, name: str, fault: FaultSpec) -> None:
         if not self._is_on() or not self._is_chosen(name):
             return
         if self._inject(fault.kind, random.Random(fault.dice)):
@@ -223,7 +223,7 @@ class Injection:
                 self.timeline.note("nemesis:", kind.partition("_")[0], hit)
         return len(entries) > lines
 
-    def _arm(self, name: str, fault: Trouble) -> None:
+    def _arm(self, name: str, fault: FaultSpec) -> None:
         if not self._is_on() or not self._is_chosen(name):
             return
         aim, since_s = AIMED[fault.kind], self._world.now - RECENT_S
@@ -263,7 +263,7 @@ class Injection:
     def _arm_opening(self) -> None:
         """Make the first call of this `run` meet a fault, however short the `run` is."""
 
-        def any_kind(_: Aimer, call: Call, rng: random.Random) -> bool:
+        def any_kind(_: Targeter, call: Call, rng: random.Random) -> bool:
             if not call.outcome or call.is_in_turn:
                 return False  # a caller is waiting, and would not learn its outcome
             kinds = rng.sample(self.kinds, len(self.kinds))

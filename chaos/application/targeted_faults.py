@@ -31,7 +31,7 @@ RUN_KILLS_MAX = 2
 """Aimed kills of one run. More could make a correct run fail with `TooManyCrashes`."""
 
 
-class Aimer:
+class Targeter:
     """The aimed faults of one cluster.
 
     Each fault is offered the calls as they begin and end, and returns whether it has struck.
@@ -225,10 +225,10 @@ class Aimer:
         self._stalled_until[host_id] = self._world.now + seconds
 
 
-Aimed = Callable[[Aimer, Call, random.Random], bool]
+Aimed = Callable[[Targeter, Call, random.Random], bool]
 
 
-class Aim(NamedTuple):
+class Trigger(NamedTuple):
     """An aimed fault, the kind that a test must ask for to get it, and the calls that it meets."""
 
     strike: Aimed
@@ -239,12 +239,12 @@ class Aim(NamedTuple):
 
 
 AIMED = {
-    "kill_after_write": Aim(Aimer.kill_after_write, "kill", ("write",), ("start", "write")),
-    "kill_at_work": Aim(Aimer.kill_at_work, "kill", ("work",), ("work",)),
-    "lose_reply": Aim(Aimer.lose_reply, "one_way", ("ask", "other"), ("ask",)),
-    "stall_replication": Aim(Aimer.stall_replication, "slow", ("write",)),
+    "kill_after_write": Trigger(Targeter.kill_after_write, "kill", ("write",), ("start", "write")),
+    "kill_at_work": Trigger(Targeter.kill_at_work, "kill", ("work",), ("work",)),
+    "lose_reply": Trigger(Targeter.lose_reply, "one_way", ("ask", "other"), ("ask",)),
+    "stall_replication": Trigger(Targeter.stall_replication, "slow", ("write",)),
 }
 EARLY = ("kill_after_write", "kill_at_work", "stall_replication")
 """These may strike at a test's first calls, because they leave no caller without an answer."""
-OPENING: dict[str, Aimed] = {"isolate": Aimer.isolate_briefly, "kill": Aimer.kill_briefly}
+OPENING: dict[str, Aimed] = {"isolate": Targeter.isolate_briefly, "kill": Targeter.kill_briefly}
 """The mild forms of these kinds, for the first call of a `run`. The mildest comes first."""

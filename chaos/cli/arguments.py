@@ -19,7 +19,7 @@ Subparsers = Any
 """The result of `add_subparsers`, whose class is private in argparse."""
 
 
-class _Given(argparse.Action):
+class _TrackedOption(argparse.Action):
     """Stores a value, or appends it to a list, and adds the option to `given`."""
 
     def __call__(
@@ -78,7 +78,7 @@ def _run(commands: Subparsers) -> None:
         "file", nargs="?", metavar="FILE", help="an experiment; see `quorate chaos example`"
     )
     run.add_argument("--virtual", action="store_true", help="run the file in virtual time")
-    add = partial(run.add_argument, action=_Given)
+    add = partial(run.add_argument, action=_TrackedOption)
     add("--workload", default="register", help="a name, or module:Class (register)")
     add("--nemesis", default="none", help="faults to inject (none)")
     _common(run)
@@ -151,7 +151,7 @@ def _programs(commands: Subparsers) -> None:
 
 def _common(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(given=())
-    add = partial(parser.add_argument, action=_Given)
+    add = partial(parser.add_argument, action=_TrackedOption)
     add("--hosts", type=int, default=3, help="number of hosts (3)")
     add("--seconds", type=float, default=20.0, help="duration of the faults (20)")
     add("--seed", type=int, default=1, help="seed for operations and faults (1, or the file's)")

@@ -22,7 +22,7 @@ from quorate.chaos.virtual.coverage import REQUIRED, never_reached
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration
 from quorate.chaos.virtual.options import SECONDS
 from quorate.chaos.virtual.run import Report
-from quorate.chaos.virtual.seeds import Done, Task, known_seeds, run_seeds
+from quorate.chaos.virtual.seeds import BatchOptions, SeedResult, known_seeds, run_seeds
 from quorate.chaos.virtual.shrink import reduce
 from quorate.chaos.virtual.world import HOST_IDS
 from quorate.core.errors import UsageError
@@ -43,7 +43,7 @@ def virtual(args: argparse.Namespace) -> int:
     return _many(task, args)
 
 
-def _task(args: argparse.Namespace) -> Task:
+def _task(args: argparse.Namespace) -> BatchOptions:
     workloads = tuple(WORKLOAD + name for name in args.workload or ())
     plant, subjects = args.plant, (*(args.subject or ()), *workloads) or (MIXED,)
     if plant is not None:
@@ -62,7 +62,7 @@ def _task(args: argparse.Namespace) -> Task:
         if MIXED not in subjects:
             raise UsageError(f"--features applies to the subject {MIXED}, not to {subjects[0]}")
         draw_configuration(0, features=features)  # refuses unknown names before any run
-    return Task(subjects, args.seconds, plant, args.hosts, _numbers(args.only), features)
+    return BatchOptions(subjects, args.seconds, plant, args.hosts, _numbers(args.only), features)
 
 
 def _numbers(text: str | None) -> tuple[int, ...] | None:
@@ -77,7 +77,7 @@ def _numbers(text: str | None) -> tuple[int, ...] | None:
 # --- one run --------------------------------------------------------------------------------------
 
 
-def _one(task: Task, args: argparse.Namespace) -> int:
+def _one(task: BatchOptions, args: argparse.Namespace) -> int:
     report = task.run(task.options(args.seed), print if args.transcript else None)
     if args.json:
         print(json.dumps(asdict(report)))
@@ -86,7 +86,7 @@ def _one(task: Task, args: argparse.Namespace) -> int:
     return _code(task, [report])
 
 
-def _code(task: Task, reports: list[Report]) -> int:
+def _code(task: BatchOptions, reports: list[Report]) -> int:
     """Return the exit code. With an injected bug, success means that the bug was detected."""
     if task.plant is not None:
         return 0 if any(report.verdict == "broken" for report in reports) else 1
@@ -96,7 +96,7 @@ def _code(task: Task, reports: list[Report]) -> int:
 # --- many runs ------------------------------------------------------------------------------------
 
 
-def _seeds(task: Task, args: argparse.Namespace) -> Iterator[int]:
+def _seeds(task: BatchOptions, args: argparse.Namespace) -> Iterator[int]:
     numbers = count(args.first_seed)
     if args.soak is None:
         numbers = islice(numbers, args.seeds)
@@ -105,7 +105,7 @@ def _seeds(task: Task, args: argparse.Namespace) -> Iterator[int]:
     return numbers
 
 
-def _many(task: Task, args: argparse.Namespace) -> int:
+def _many(task: BatchOptions, args: argparse.Namespace) -> int:
     progress = _Progress(None if args.soak is not None else args.seeds)
     reports: list[Report] = []
     interrupted = False
@@ -126,7 +126,7 @@ def _many(task: Task, args: argparse.Namespace) -> int:
             interrupted = True
     failed = [report for report in reports if report.verdict != "held"]
     # Other options narrow the draw, so that some situations cannot occur.
-    is_default = task == Task((MIXED,))
+    is_default = task == BatchOptions((MIXED,))
     unreached = never_reached(progress.reached, len(reports)) if is_default else []
     if args.json:
         rows = [_row(task, one) for one in failed]
@@ -155,7 +155,7 @@ def _print_coverage(reports: list[Report], unreached: list[str]) -> None:
         print(f"never reached in {len(reports)} seeds, so not tested: {', '.join(unreached)}")
 
 
-def _row(task: Task, report: Report) -> dict[str, Any]:
+def _row(task: BatchOptions, report: Report) -> dict[str, Any]:
     return {
         "seed": report.seed,
         "subject": task.subject(report.seed),
@@ -191,7 +191,7 @@ class _Progress:
     def real_s(self) -> float:
         return time.monotonic() - self._began
 
-    def on_done(self, done: Done) -> None:
+    def on_done(self, done: SeedResult) -> None:
         report = done.report
         self._verdicts[report.verdict] += 1
         self._counts.update(report.counts)
@@ -239,7 +239,7 @@ class _Progress:
 # --- reporting ------------------------------------------------------------------------------------
 
 
-def replay_command(task: Task, seed: int) -> str:
+def replay_command(task: BatchOptions, seed: int) -> str:
     """Return the command that reproduces the run of `seed`."""
     words = ["quorate", "chaos", "virtual", "--seed", str(seed)]
     subject = task.subject(seed)
@@ -260,7 +260,7 @@ def replay_command(task: Task, seed: int) -> str:
     return shlex.join([*words, "--transcript"])
 
 
-def _explain(task: Task, report: Report) -> None:
+def _explain(task: BatchOptions, report: Report) -> None:
     """Print a failure, reduced to the fewest faults that reproduce it."""
     options = task.options(report.seed)
     planned = len(options.troubles)
@@ -277,7 +277,7 @@ def _explain(task: Task, report: Report) -> None:
     _print_report(replace(task, only=reduced.only), reduced.report)
 
 
-def _print_report(task: Task, report: Report, *, with_trace: bool = True) -> None:
+def _print_report(task: BatchOptions, report: Report, *, with_trace: bool = True) -> None:
     if with_trace:
         for line in report.story:
             print("   ", line)

@@ -26,17 +26,17 @@ ANOMALIES_MAX = 100
 RANK = "rank"
 
 
-class _Final(NamedTuple):
+class _FinalValue(NamedTuple):
     """What one host finally has for one key."""
 
     value: Any
     rank: int
 
 
-_Copy = dict[str, _Final]
+_Copy = dict[str, _FinalValue]
 _Writes = dict[tuple[object, str], Operation]
 """By key and value."""
-ABSENT = _Final(None, 0)
+ABSENT = _FinalValue(None, 0)
 
 
 def check(history: History, hosts: Sequence[str], stores: Sequence[str]) -> list[Verdict]:
@@ -94,7 +94,7 @@ def _durability(history: History, hosts: Sequence[str], stores: Sequence[str]) -
             pages = [op for op in finals if (op.key, op.host) == (store, host)]
             if pages and pages[-1].result == {}:
                 rows = (row for op in pages if op.result for row in op.result.items())
-                copies[host] = {key: _Final(*final) for key, final in rows}
+                copies[host] = {key: _FinalValue(*final) for key, final in rows}
             else:
                 why = f": {pages[-1].error}" if pages and pages[-1].error else ""
                 doubts.append(f"host {host} did not finish its final reads of {store!r}{why}")
@@ -129,7 +129,7 @@ def _lost(store: str, writes: _Writes, copies: dict[str, _Copy]) -> Iterator[Ano
             yield Anomaly("lost-write", text, (op,))
 
 
-def _survives(write: Operation, final: _Final, writes: _Writes) -> bool:
+def _survives(write: Operation, final: _FinalValue, writes: _Writes) -> bool:
     if final.value is None:
         return False
     if _store(write) == "crdt":

@@ -14,7 +14,7 @@ from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.model.classes import Base, inspect_class
+from quorate.hosts.model.classes import AgentBaseTypes, inspect_class
 from quorate.hosts.model.envelope import encode_call
 
 
@@ -46,13 +46,13 @@ def agent_class(name: str, folder: Path) -> type[Agent]:
         if lines := [frame.lineno for frame in frames if frame.filename == str(own)]:
             raise UnknownClass(f"{error} ({own.name}, line {lines[-1]})") from error
         raise
-    inspect_class(cls, Base(Agent, AgentProxy))
+    inspect_class(cls, AgentBaseTypes(Agent, AgentProxy))
     return cls
 
 
 def check_call(cls: type[Agent], name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     """Raise `UsageError` unless agents of `cls` can be called with this method and arguments."""
-    method = inspect_class(cls, Base(Agent, AgentProxy)).method(name)
+    method = inspect_class(cls, AgentBaseTypes(Agent, AgentProxy)).method(name)
     what = f"{cls.__name__}.{name}"
     if method.streams:
         raise UsageError(f"{what} streams its result: call a method that returns one")

@@ -20,7 +20,7 @@ from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, in
 from quorate.chaos.report import units
 from quorate.chaos.report.faults import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
-from quorate.chaos.report.recorded import Call, Recorded
+from quorate.chaos.report.recorded import Call, RunData
 from quorate.consistency.check.verdict import Verdict, Word
 
 ERROR_CHARS_MAX: Final = 200
@@ -37,7 +37,7 @@ Finding = tuple[Word, str]
 
 
 def evaluate(
-    experiment: Experiment, recorded: Recorded, verdicts: Sequence[Verdict]
+    experiment: Experiment, recorded: RunData, verdicts: Sequence[Verdict]
 ) -> list[dict[str, str]]:
     """Decide each expectation of an experiment.
 
@@ -79,7 +79,7 @@ def _why(calls: Iterable[Call]) -> str:
     return f"; {count} raised {' '.join(error.split()):.{ERROR_CHARS_MAX}}"
 
 
-def _checked(expectation: Expectation, recorded: Recorded, verdicts: Sequence[Verdict]) -> Finding:
+def _checked(expectation: Expectation, recorded: RunData, verdicts: Sequence[Verdict]) -> Finding:
     model, kind, reason = CHECKED[expectation.kind]
     verdict = next((one for one in verdicts if one.model == model), None)
     if verdict is None:
@@ -100,9 +100,9 @@ def _checked(expectation: Expectation, recorded: Recorded, verdicts: Sequence[Ve
 
 
 class _Timing:
-    """Decides one expectation about outages or latency. Times are those of `Recorded`."""
+    """Decides one expectation about outages or latency. Times are those of `RunData`."""
 
-    def __init__(self, experiment: Experiment, expectation: Expectation, recorded: Recorded):
+    def __init__(self, experiment: Experiment, expectation: Expectation, recorded: RunData):
         self._expectation, self._recorded = expectation, recorded
         self._hosts = tuple(experiment.hosts)
         self._interval_s = interval_s(expectation, experiment.operations)

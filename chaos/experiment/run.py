@@ -16,7 +16,7 @@ from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
-from quorate.chaos.report.recorded import Recorded, calls_of, faults_of
+from quorate.chaos.report.recorded import RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict, Word
 
@@ -138,5 +138,5 @@ class ExperimentRun(Run):
             ]
         zero_s = timeline.began_s
         calls, faults = calls_of(history, zero_s), faults_of(self.faults, zero_s)
-        record = Recorded(self.folder.path.name, self._facts(), calls, faults, history, zero_s)
+        record = RunData(self.folder.path.name, self._facts(), calls, faults, history, zero_s)
         return evaluate(self.experiment, record, evaluated)

@@ -27,10 +27,10 @@ from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import IncarnationLoop, where
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
-from quorate.chaos.virtual.network import SILENCE_S, Weather
+from quorate.chaos.virtual.network import SILENCE_S, LinkProfile
 from quorate.chaos.virtual.options import Options
-from quorate.chaos.virtual.stdlib_patches import Ambient
-from quorate.chaos.virtual.time import Hardware, Process
+from quorate.chaos.virtual.stdlib_patches import StdlibPatches
+from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.workload import WorkloadSubject
 from quorate.chaos.virtual.world import World
 from quorate.consistency.check.history import History
@@ -46,7 +46,7 @@ OVERRUN_S = 3600.0
 """How long after its duration a timeline may still be restarting hosts."""
 LOGGED = re.compile(r" *\S+ (log:|FOUND:|\S+ (starts|leads|stops))")
 """The lines of the transcript that are kept in `hosts/all.log`."""
-WEATHER = Weather(spike_probability=0.0)
+WEATHER = LinkProfile(spike_probability=0.0)
 """No random delays, because the timeline is to be the only cause of trouble."""
 
 
@@ -63,7 +63,7 @@ class _Subject(WorkloadSubject):
         self._stopping: set[str] = set()
         self._healthy_sync_s: dict[str, tuple[float, float]] = {}
         """The shortest and longest sync of each host without a disk fault."""
-        hardware = Hardware(world.queue, skew_s=0, rate=1)
+        hardware = MachineClock(world.queue, skew_s=0, rate=1)
         self._outside = Process(world.queue, hardware, clock_offset_s=0)
         peers = {host: f"{host}:1" for host in run.experiment.hosts}
         for host, settings in run.experiment.hosts.items():
@@ -251,7 +251,7 @@ class _VirtualRun(ExperimentRun):
             assert isinstance(subject, _Subject)
             subject.nemesis = simulation.nemesis
             try:
-                with Ambient(self.options.seed, subject.process).applied():
+                with StdlibPatches(self.options.seed, subject.process).applied():
                     report = simulation.run()
                 self._findings = tuple(report.findings) if report.verdict == "broken" else ()
             except KeyboardInterrupt as error:

@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
-from quorate.hosts.agents.messaging.routes import Hold
+from quorate.hosts.agents.messaging.routes import HeldMessages
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
@@ -159,7 +159,7 @@ class TakesAllBehind(Inbox):
 class FlushesNothing(MessageRouter):
     """Messages take the new route before the old one is flushed."""
 
-    async def _flush(self, target: str, hold: Hold) -> bool:
+    async def _flush(self, target: str, hold: HeldMessages) -> bool:
         self.routes.pop(target, None)
         hold.returned_by = {}
         return False

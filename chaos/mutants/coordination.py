@@ -11,7 +11,7 @@ from quorate.core.errors import Unavailable
 from quorate.core.group import barriers, lease_keeper, leases
 from quorate.core.group.coordination_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
-from quorate.core.group.lease_validity import LeaseHold
+from quorate.core.group.lease_validity import LeaseValidity
 from quorate.core.machine import locks
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
@@ -22,7 +22,7 @@ EARLY_RATIO = 0.5
 _waiting_in = barriers.waiting_in
 
 
-class HeldForEver(LeaseHold):
+class HeldForEver(LeaseValidity):
     """The holder considers its lease valid until the group reports that it has expired."""
 
     __slots__ = ()
@@ -109,7 +109,7 @@ MUTANTS = (
     mutant("sharing", "reader-beside-a-writer", (locks, "holding", by_own_slots)),
     live_only(
         "lease-kept-beyond-its-end",
-        (leases, "LeaseHold", HeldForEver),
+        (leases, "LeaseValidity", HeldForEver),
         bug="a holder trusts its lease until the group reports that it has expired",
         workload=HOLDING,
         nemesis="isolate",

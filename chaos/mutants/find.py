@@ -29,7 +29,7 @@ TABLE_BEGIN, TABLE_END = "<!-- found -->", "<!-- /found -->"
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Detection:
     """The result of one test with an injected bug."""
 
     plant: str
@@ -52,7 +52,7 @@ class Found:
         return self.verdict == "broken" and self.known
 
 
-async def detect(name: str, test: Live, *, seed: int, seconds: float, folder: str) -> Found:
+async def detect(name: str, test: Live, *, seed: int, seconds: float, folder: str) -> Detection:
     """Run one test with the injected bug."""
     options = RunOptions(
         workload=test.workload,
@@ -68,11 +68,11 @@ async def detect(name: str, test: Live, *, seed: int, seconds: float, folder: st
     return evaluated(name, test, seed, await runner.run(options))
 
 
-def evaluated(name: str, test: Live, seed: int, result: RunResult) -> Found:
+def evaluated(name: str, test: Live, seed: int, result: RunResult) -> Detection:
     """Summarize whether and how a test detected the bug."""
     anomalies = [anomaly for verdict in result.verdicts for anomaly in verdict.anomalies]
     known = [one for one in anomalies if is_known(test, one)]
-    return Found(
+    return Detection(
         name,
         test.workload,
         test.nemesis,
@@ -107,7 +107,7 @@ def first_seen(anomalies: Iterable[Anomaly], history: Path) -> float | None:
     return round((min(ends) - began) / 1e9, 1)
 
 
-def row(found: Found) -> str:
+def row(found: Detection) -> str:
     """A row of the table in README.md."""
     first = "a host stopped itself" if found.first_s is None else f"{found.first_s:.1f}"
     _, test = LIVE_MUTANTS[found.plant]
@@ -124,7 +124,7 @@ HEAD = (
 )
 
 
-def write_table(page: Path, all_found: Iterable[Found]) -> None:
+def write_table(page: Path, all_found: Iterable[Detection]) -> None:
     """Update the table between the page's markers, keeping the rows of other bugs."""
     text = page.read_text(encoding="utf-8")
     before, _, rest = text.partition(TABLE_BEGIN)
@@ -147,7 +147,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--table", help="a Markdown file whose table of results is updated")
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args(arguments)
-    seen: list[Found] = []
+    seen: list[Detection] = []
     for name, (_, test) in [(name, live_mutant(name)) for name in options.names or LIVE_MUTANTS]:
         for seed in range(options.seed, options.seed + options.tries):
             work = detect(name, test, seed=seed, seconds=options.seconds, folder=options.folder)
@@ -163,7 +163,7 @@ def main(arguments: list[str] | None = None) -> int:
     return 1 if missed else 0
 
 
-def line_of(found: Found) -> str:
+def line_of(found: Detection) -> str:
     """Format a result as a progress line."""
     word = "found" if found.found else "NOT FOUND"
     first = "" if found.first_s is None else f" after {found.first_s:.1f} s"

@@ -16,7 +16,7 @@ from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.core.machine.results import Result
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.jobs import Jobs
-from quorate.hosts.queues.reports import PutOptions, Shown
+from quorate.hosts.queues.reports import PutOptions, View
 from quorate.hosts.queues.writes import Running, Writes
 from quorate.hosts.runtime import runtime
 
@@ -26,7 +26,7 @@ def accepts_any_token(row: JobRow, token: int, verb: str) -> bool:
     return row.status == "running"
 
 
-class PutsAgain(machine_jobs.Jobs):
+class PutsAgain(machine_jobs.JobApplier):
     """Reusing the ID of a finished job creates a new job."""
 
     def put(self, command: list[Any]) -> Result:
@@ -47,14 +47,14 @@ class PutsHopefully(Jobs):
             return await super().put(left_s, queue, id_, data, how)
 
 
-class NeverRunsOut(maintenance.Countdown):
+class NeverRunsOut(maintenance.TakeExpiry):
     """A job is never taken back from a dead worker."""
 
     def run_out(self, writes: Writes) -> list[Running]:
         return []
 
 
-class RaisesKeyLimit(machine_jobs.Jobs):
+class RaisesKeyLimit(machine_jobs.JobApplier):
     """The limit per key is one too high."""
 
     def set_rules(self, command: list[Any]) -> Result:
@@ -76,7 +76,7 @@ class PutsManyHopefully(Jobs):
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
-    ) -> tuple[int, list[Shown]]:
+    ) -> tuple[int, list[View]]:
         with suppress(Unavailable):
             return await super().put_many(left_s, queue, jobs, how)
         return len(jobs), []
@@ -94,10 +94,10 @@ _mutant = partial(mutant, "jobs")
 
 MUTANTS: tuple[Mutant, ...] = (
     _mutant("job-unfenced", (JobRow, "accepts", accepts_any_token)),
-    _mutant("job-id-forgotten", (machine, "Jobs", PutsAgain)),
+    _mutant("job-id-forgotten", (machine, "JobApplier", PutsAgain)),
     _mutant("job-acknowledged-unsure", (runtime, "Jobs", PutsHopefully)),
-    _mutant("take-never-runs-out", (maintenance, "Countdown", NeverRunsOut)),
-    _mutant("job-key-limit-exceeded", (machine, "Jobs", RaisesKeyLimit)),
+    _mutant("take-never-runs-out", (maintenance, "TakeExpiry", NeverRunsOut)),
+    _mutant("job-key-limit-exceeded", (machine, "JobApplier", RaisesKeyLimit)),
     _mutant("job-overtakes-retry", (job_queue.Queue, "update_holder", holds_no_key)),
     _mutant("job-deadline-dropped", (runtime, "Jobs", DropsDeadline)),
     _mutant("jobs-acknowledged-unsure", (runtime, "Jobs", PutsManyHopefully)),

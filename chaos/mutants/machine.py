@@ -17,7 +17,7 @@ from quorate.chaos.mutants.mutant import (
 )
 from quorate.core.machine import machine, ops, txn
 from quorate.core.machine.kv import KvSpace
-from quorate.core.machine.locks import Line, Queues
+from quorate.core.machine.locks import LockQueue, LockTable
 from quorate.core.machine.names import Names
 from quorate.core.machine.records import Registration
 from quorate.core.machine.results import Result
@@ -92,7 +92,7 @@ class HalfTransactions(Transactions):
         return result
 
 
-class SameToken(Queues):
+class SameToken(LockTable):
     """Every grant of a lock has the same token."""
 
     __slots__ = ()
@@ -103,13 +103,13 @@ class SameToken(Queues):
             return [result[0], TOKEN, result[2]]
         return result
 
-    def _granted(self, name: str, line: Line) -> None:
+    def _granted(self, name: str, line: LockQueue) -> None:
         if self._kind == "lock":
             line.token = TOKEN
         super()._granted(name, line)
 
 
-class GrantsTwice(Queues):
+class GrantsTwice(LockTable):
     """Grants a held lock to the next caller as well."""
 
     __slots__ = ()
@@ -175,14 +175,14 @@ MUTANTS = (
     ),
     live_only(
         "lock-without-fencing",
-        (machine, "Queues", SameToken),
+        (machine, "LockTable", SameToken),
         bug="every grant of a lock has the same token",
         workload="locks",
         finds=("token",),
     ),
     live_only(
         "lock-granted-twice",
-        (machine, "Queues", GrantsTwice),
+        (machine, "LockTable", GrantsTwice),
         bug="a held lock is also granted to the next caller, with the same token",
         workload="locks",
         finds=("token", "two"),

@@ -19,12 +19,12 @@ from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.state import commit
-from quorate.hosts.agents.state.deduplication import Requests
+from quorate.hosts.agents.state.deduplication import StoredResults
 from quorate.hosts.model.durable_message import target_of
 from quorate.hosts.model.turn import Turn, current_turn
 
 
-class ForgetsOnMoves(Requests):
+class ForgetsOnMoves(StoredResults):
     """An agent forgets its answered request IDs when it moves."""
 
     __slots__ = ()
@@ -94,7 +94,7 @@ FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 _mutant = partial(mutant, "messages")
 
 MUTANTS = (
-    _mutant("request-forgotten-on-moves", (commit, "Requests", ForgetsOnMoves), world=FEW),
+    _mutant("request-forgotten-on-moves", (commit, "StoredResults", ForgetsOnMoves), world=FEW),
     _mutant("told-before-the-commit", (calls, "GuaranteedSender", SendsEarly), world=FEW),
     _mutant("told-and-settled-later", (components, "DurableMessages", SettlesLater), world=FEW),
     _mutant("told-all-at-once", (components, "DurableMessages", NoLines), world=FEW),

@@ -19,7 +19,7 @@ from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.replay.sequencer import Sequencer
-from quorate.hosts.agents.runs.replay.tasks import Blocked
+from quorate.hosts.agents.runs.replay.tasks import BlockedOn
 from quorate.hosts.agents.runs.rows import kind_of
 from quorate.hosts.agents.runs.waits import Wait, Waits
 
@@ -172,9 +172,9 @@ def expired_timeout_not_recorded(timer: Bug, sequencer: Sequencer, *args: Any) -
 
 
 @_replaces(Sequencer, "is_idle", "unloaded-while-waiting-for-event", "ends")
-def unloaded_while_waiting_for_event(is_idle: Bug, sequencer: Sequencer, _: Blocked) -> bool:
+def unloaded_while_waiting_for_event(is_idle: Bug, sequencer: Sequencer, _: BlockedOn) -> bool:
     """A run that waits for an event of the application is unloaded."""
-    return is_idle(sequencer, Blocked.UNKNOWN)
+    return is_idle(sequencer, BlockedOn.UNKNOWN)
 
 
 @_replaces(Sequencer, "_timeout_of_receives", "late-message-lost", "messages")

@@ -16,11 +16,11 @@ from quorate.core.tasks import shield
 from quorate.hosts.agents.runs import execution, local_runs
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import StepRow, stamped
-from quorate.hosts.agents.runs.step_runner import Job, StepWork
+from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.model.validation import encoded
 
 
-class BeginsUnsure(StepWork):
+class BeginsUnsure(StepRunner):
     """A step starts even though another host may own the agent."""
 
     async def _until_sure(self) -> None:
@@ -39,10 +39,10 @@ class KeepsUnfenced(Journal):
         await shield(Retry(20).call(lambda: group.propose(command, len(data), None)))
 
 
-class KeepsFirst(StepWork):
+class KeepsFirst(StepRunner):
     """A step's result is committed before its writes."""
 
-    async def _in_turn(self, job: Job) -> StepRow:
+    async def _in_turn(self, job: RunningStep) -> StepRow:
         fn, args, *_ = job.call
         row = job.make_row(encoded(args[-1], job.name), None)
         await self._journal.keep_step(job.name, row)
@@ -77,7 +77,7 @@ class StaysBehind(execution.RunExecution):
         return
 
 
-class BeginsAnywhere(StepWork):
+class BeginsAnywhere(StepRunner):
     """A step does not check whether its agent is on this host."""
 
     async def _until_sure(self) -> None:
@@ -86,7 +86,7 @@ class BeginsAnywhere(StepWork):
 
 TWO_HOSTS = (
     (local_runs, "RunExecution", StaysBehind),
-    (execution, "StepWork", BeginsAnywhere),
+    (execution, "StepRunner", BeginsAnywhere),
     (local_runs, "Journal", KeepsUnfenced),
 )
 ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
@@ -96,12 +96,12 @@ ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
 _mutant = partial(mutant, "runs")
 
 MUTANTS = (
-    _mutant("step-begun-unsure", (execution, "StepWork", BeginsUnsure), world=ALONE),
+    _mutant("step-begun-unsure", (execution, "StepRunner", BeginsUnsure), world=ALONE),
     _mutant("result-unfenced", (local_runs, "Journal", KeepsUnfenced), world=ALONE),
     _mutant("two-hosts-on-one-run", *TWO_HOSTS),
     _mutant(
         "result-before-its-writes",
-        (execution, "StepWork", KeepsFirst),
+        (execution, "StepRunner", KeepsFirst),
         live=Live(
             "the result of a step is committed before what the step wrote",
             "runs",

@@ -37,9 +37,9 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.state import Done, Results
-from quorate.core.raft.state_adapter import MachineState
+from quorate.core.raft.state_adapter import StateAdapter
 from quorate.core.wire.frames import chunk_frame
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 
 # --- the disks of the Raft group ------------------------------------------------------------------
 
@@ -79,7 +79,7 @@ class UnboundedCommit(Journal):
         return self._commit + (3 if self.last_index > 20 and not self._flight else 0)
 
 
-class SnapshotsInMemory(MachineState):
+class SnapshotsInMemory(StateAdapter):
     """S8: compaction keeps the only snapshot in memory while it truncates the journal on disk."""
 
     def flush(self, done: Done) -> None:
@@ -98,7 +98,7 @@ class CallbackError(Exception):
     """The error of a client's callback whose event loop is closed."""
 
 
-class RaisingState(MachineState):
+class RaisingState(StateAdapter):
     """S5: every fiftieth entry raises after it is applied, but before it is counted."""
 
     def apply(self, index: int, term: int, batches: list[bytes]) -> Results:
@@ -121,7 +121,7 @@ class AppliesAgain(RaftDriver):
 # --- links ----------------------------------------------------------------------------------------
 
 
-class WrongLastLanes(Lanes):
+class WrongLastLanes(SendQueues):
     """S13: the last chunk is identified by the wrong length, so a message can have two ends."""
 
     def _piece(self, long: Any) -> bytes:
@@ -243,7 +243,7 @@ def keeps_its_actor(disk: MachineDisk, rng: Any) -> None:
 _mutant = partial(mutant, "group")
 
 MUTANTS = (
-    _mutant("S5", with_driver(AppliesAgain), (disk, "MachineState", RaisingState)),
+    _mutant("S5", with_driver(AppliesAgain), (disk, "StateAdapter", RaisingState)),
     _mutant(
         "F2",
         (disk, "Journal", CopiesKeepTheirVote),
@@ -257,8 +257,8 @@ MUTANTS = (
     ),
     _mutant("S6", (machine, "VirtualFolder", ThrowsItsJournalAway)),
     _mutant("S7", (disk, "Journal", UnboundedCommit)),
-    _mutant("S8", (disk, "MachineState", SnapshotsInMemory)),
-    _mutant("S13", (network, "Lanes", WrongLastLanes)),
+    _mutant("S8", (disk, "StateAdapter", SnapshotsInMemory)),
+    _mutant("S13", (network, "SendQueues", WrongLastLanes)),
     _mutant("S14", (Link, "on_room", forget_to_flush)),
     _mutant(
         "S15", (commands, "encode_batch", encode_newer), (machine, "VirtualFolder", MixedVersions)

@@ -15,7 +15,7 @@ from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.replica import components
 from quorate.consistency.replica.collector import Collector
-from quorate.consistency.replica.components import ReplicaParts
+from quorate.consistency.replica.components import ReplicaComponents
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.identity import ActorSelector
@@ -26,7 +26,7 @@ from quorate.consistency.replica.outgoing import UpdateSender
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
-from quorate.consistency.store.forward import Forward
+from quorate.consistency.store.forward import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.hosts.datadir import folder
 from quorate.hosts.datadir.folder import STORES, StoreFolder
@@ -47,11 +47,11 @@ def covers_anything(replica: StoreReplica, vector: Vector) -> bool:
     return True
 
 
-read_there = Forward.read
+read_there = StoreRpc.read
 
 
 async def forgetful_read(
-    forward: Forward, core: Any, peer: str, key: str, level: Any, past: Past, timeout_s: float
+    forward: StoreRpc, core: Any, peer: str, key: str, level: Any, past: Past, timeout_s: float
 ) -> Any:
     """A forwarded read does not carry the session token."""
     return await read_there(forward, core, peer, key, level, Past({}), timeout_s)
@@ -79,11 +79,11 @@ class AlwaysFresh(Freshness):
 # --- the log and the stream -----------------------------------------------------------------------
 
 
-before_commit: Any = vars(ReplicaParts)["_before_commit"]
-on_peer = ReplicaParts.on_peer
+before_commit: Any = vars(ReplicaComponents)["_before_commit"]
+on_peer = ReplicaComponents.on_peer
 take_batch: Any = vars(UpdateReceiver)["_take"]
 take_parts = UpdateAssembler.take
-init_replica = ReplicaParts.__init__
+init_replica = ReplicaComponents.__init__
 
 
 def drops_hints(replica: StoreReplica, group: int) -> None:
@@ -321,7 +321,7 @@ MUTANTS = (
     ),
     _mutant(
         "token-ignored-on-forward",
-        (Forward, "read", forgetful_read),
+        (StoreRpc, "read", forgetful_read),
         world={"hosts": 5, **CUT_OFF},
         live=Live(
             "a read that is forwarded to an owner does not carry the session token",
@@ -332,21 +332,21 @@ MUTANTS = (
         ),
     ),
     _mutant("fresh-by-heartbeat", (Freshness, "fresh_at", fresh_by_heartbeat), world=CUT_OFF),
-    _mutant("hint-dropped", (ReplicaParts, "_on_flushed", drops_hints)),
-    _mutant("ack-before-sync", (ReplicaParts, "_before_commit", acks_before_sync)),
+    _mutant("hint-dropped", (ReplicaComponents, "_on_flushed", drops_hints)),
+    _mutant("ack-before-sync", (ReplicaComponents, "_before_commit", acks_before_sync)),
     _mutant(
         "push-before-sync",
-        (ReplicaParts, "_before_commit", pushes_before_sync),
-        (ReplicaParts, "_pump", pumps_everything),
+        (ReplicaComponents, "_before_commit", pushes_before_sync),
+        (ReplicaComponents, "_pump", pumps_everything),
     ),
     _mutant(
         "applied-over-a-gap",
         (UpdateReceiver, "_take", takes_gaps),
-        (ReplicaParts, "on_peer", loses_its_place),
+        (ReplicaComponents, "on_peer", loses_its_place),
     ),
     _mutant(
         "long-update-uncut",
-        (ReplicaParts, "__init__", uncut),
+        (ReplicaComponents, "__init__", uncut),
         world={"texts": 1, "dead_after_s": 60.0},
     ),
     _mutant("parts-forgotten", (UpdateAssembler, "take", last_part_only), world={"texts": 1}),
@@ -367,7 +367,7 @@ MUTANTS = (
     _mutant("range-skipped", (Exchange, "start", starts_half)),
     _mutant(
         "copy-keeps-its-name",
-        (ReplicaParts, "__init__", unmarked),
+        (ReplicaComponents, "__init__", unmarked),
         (ActorSelector, "_all_vouched", vouches_for_itself),
         world={**LOST_DISKS, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
     ),
@@ -424,7 +424,7 @@ MUTANTS = (
     ),
     live_only(
         "store-acknowledges-before-fsync",
-        (ReplicaParts, "_before_commit", acks_before_sync),
+        (ReplicaComponents, "_before_commit", acks_before_sync),
         (components, "RedoLog", LateLog),
         bug="a store's update is acknowledged up to half a second before it is on disk",
         workload="crdts",

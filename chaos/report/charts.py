@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
 from quorate.chaos.report.faults import Fault
-from quorate.chaos.report.figures import Pace, Spread
+from quorate.chaos.report.figures import Latency, Throughput
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, join, number, tag, whole
 
@@ -26,7 +26,7 @@ def margin(width: int) -> int:
 # --- throughput -----------------------------------------------------------------------------------
 
 
-def pace_chart(pace: Pace, faults: Sequence[Fault], width: int) -> Markup:
+def pace_chart(pace: Throughput, faults: Sequence[Fault], width: int) -> Markup:
     """Stack acknowledged calls by operation, with refused and unknown ones below the axis."""
     canvas = Canvas(width, pace.grid.end_s, margin(width))
     top, base = 8.0, 8.0 + UP
@@ -82,7 +82,7 @@ def _area(
     return f"M{' '.join((*there, *back))}Z"
 
 
-def pace_tips(pace: Pace) -> list[str]:
+def pace_tips(pace: Throughput) -> list[str]:
     """Return the tooltip of each bucket."""
     tips: list[str] = []
     for bucket in range(pace.grid.count):
@@ -101,7 +101,7 @@ def pace_tips(pace: Pace) -> list[str]:
 
 
 def latency_chart(
-    found: Mapping[str, Sequence[Spread | None]], cells: Grid, faults: Sequence[Fault], width: int
+    found: Mapping[str, Sequence[Latency | None]], cells: Grid, faults: Sequence[Fault], width: int
 ) -> Markup:
     """Draw one panel per operation, all on the same logarithmic scale."""
     canvas = Canvas(width, cells.end_s, margin(width))
@@ -129,7 +129,7 @@ def latency_chart(
     return canvas.svg(top + 8, *parts, label="latency")
 
 
-def _decades(found: Mapping[str, Sequence[Spread | None]]) -> tuple[int, int]:
+def _decades(found: Mapping[str, Sequence[Latency | None]]) -> tuple[int, int]:
     spreads = [spread for row in found.values() for spread in row if spread]
     if not spreads:
         return -3, 0
@@ -139,7 +139,7 @@ def _decades(found: Mapping[str, Sequence[Spread | None]]) -> tuple[int, int]:
 
 
 def _spreads(
-    canvas: Canvas, cells: Grid, row: Sequence[Spread | None], at: Height, style: str
+    canvas: Canvas, cells: Grid, row: Sequence[Latency | None], at: Height, style: str
 ) -> list[str]:
     """Draw the band between the median and the 99th percentile, with the maxima as dots."""
     parts: list[str] = []
@@ -166,9 +166,9 @@ def _spreads(
     return parts
 
 
-def _runs(row: Sequence[Spread | None]) -> list[list[tuple[int, Spread]]]:
+def _runs(row: Sequence[Latency | None]) -> list[list[tuple[int, Latency]]]:
     """Group consecutive non-empty buckets."""
-    runs: list[list[tuple[int, Spread]]] = [[]]
+    runs: list[list[tuple[int, Latency]]] = [[]]
     for bucket, spread in enumerate(row):
         if spread is not None:
             runs[-1].append((bucket, spread))
@@ -177,7 +177,7 @@ def _runs(row: Sequence[Spread | None]) -> list[list[tuple[int, Spread]]]:
     return [run for run in runs if run]
 
 
-def latency_tips(found: Mapping[str, Sequence[Spread | None]], cells: Grid) -> list[str]:
+def latency_tips(found: Mapping[str, Sequence[Latency | None]], cells: Grid) -> list[str]:
     tips: list[str] = []
     for bucket in range(cells.count):
         spreads = [(name, row[bucket]) for name, row in found.items()]

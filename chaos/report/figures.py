@@ -31,7 +31,7 @@ def operation_names(calls: Iterable[Call]) -> list[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class Throughput:
     """Throughput, as responses per bucket."""
 
     grid: Grid
@@ -49,11 +49,11 @@ class Pace:
         return [n / self.grid.lasts(bucket) for bucket, n in enumerate(sums)]
 
 
-def pace(calls: Sequence[Call], cells: Grid) -> Pace:
+def pace(calls: Sequence[Call], cells: Grid) -> Throughput:
     """Count the responses per bucket. An unanswered call counts as unknown at its start."""
     names = operation_names(calls)
     known = set(names)
-    found = Pace(
+    found = Throughput(
         cells, {name: [0] * cells.count for name in names}, [0] * cells.count, [0] * cells.count
     )
     for call in calls:
@@ -68,7 +68,7 @@ def pace(calls: Sequence[Call], cells: Grid) -> Pace:
 
 
 @dataclass(frozen=True, slots=True)
-class Spread:
+class Latency:
     """Latencies of one bucket, in seconds."""
 
     p50: float
@@ -77,7 +77,7 @@ class Spread:
     count: int
 
 
-def latency(calls: Sequence[Call], cells: Grid) -> dict[str, list[Spread | None]]:
+def latency(calls: Sequence[Call], cells: Grid) -> dict[str, list[Latency | None]]:
     """Return the latencies of acknowledged calls, by operation and by start bucket."""
     names = operation_names(calls)
     known = set(names)
@@ -89,13 +89,13 @@ def latency(calls: Sequence[Call], cells: Grid) -> dict[str, list[Spread | None]
     return {name: [spread(values) for values in rows] for name, rows in taken.items()}
 
 
-def spread(values: Iterable[float]) -> Spread | None:
+def spread(values: Iterable[float]) -> Latency | None:
     """Return nearest-rank percentiles, or None if there are no values."""
     ordered = sorted(values)
     if not ordered:
         return None
     p50, p99 = (percentile(ordered, percent) for percent in (50, 99))
-    return Spread(p50, p99, ordered[-1], len(ordered))
+    return Latency(p50, p99, ordered[-1], len(ordered))
 
 
 # --- availability ---------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from typing import Any, Literal, cast
 
 from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.grid import Grid
-from quorate.chaos.report.recorded import Call, Recorded
+from quorate.chaos.report.recorded import Call, RunData
 from quorate.consistency.check.timeline import describe, timeline
 
 LANES_MAX = 32
@@ -23,7 +23,7 @@ Worst = Literal["", "ok", "fail", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
-class Marked:
+class MarkedOperation:
     """An operation of a counterexample. Times are seconds since the run began."""
 
     process: str
@@ -37,13 +37,13 @@ class Marked:
 
 
 @dataclass(frozen=True, slots=True)
-class Example:
+class Counterexample:
     """The counterexample of one verdict."""
 
     model: str
     kind: str
     text: str
-    marked: tuple[Marked, ...]
+    marked: tuple[MarkedOperation, ...]
     more: int
     """The number of operations that are not drawn."""
     drawing: tuple[str, ...]
@@ -72,10 +72,10 @@ def objects(value: Any) -> list[dict[str, Any]]:
     return [cast("dict[str, Any]", item) for item in items if isinstance(item, dict)]
 
 
-def examples(record: Recorded) -> list[Example]:
+def examples(record: RunData) -> list[Counterexample]:
     """Return the counterexample of each verdict that has one."""
     known = {(str(call.operation.process), call.operation.start): call for call in record.calls}
-    found: list[Example] = []
+    found: list[Counterexample] = []
     for verdict in verdicts_of(record.run):
         anomalies = objects(verdict.get("anomalies"))
         plain = objects(verdict.get("counterexample"))
@@ -87,7 +87,7 @@ def examples(record: Recorded) -> list[Example]:
         marked = [_marked(one, known, guilty, record) for one in plain]
         marked.sort(key=lambda one: one.start)
         found.append(
-            Example(
+            Counterexample(
                 str(verdict.get("model", "")),
                 str(first.get("kind", "")),
                 str(first.get("text", "")),
@@ -108,16 +108,16 @@ def _marked(
     plain: Mapping[str, Any],
     known: Mapping[tuple[str, Any], Call],
     guilty: set[tuple[str, Any]],
-    record: Recorded,
-) -> Marked:
+    record: RunData,
+) -> MarkedOperation:
     name = _name(plain)
     call = known.get(name)
     if call is not None:
         what, end, outcome = describe(call.operation), call.end, call.outcome
-        return Marked(name[0], call.start, end, outcome, what, call, name in guilty)
+        return MarkedOperation(name[0], call.start, end, outcome, what, call, name in guilty)
     seconds = record.history.seconds
     end = plain.get("end")
-    return Marked(
+    return MarkedOperation(
         name[0],
         seconds(name[1]) - record.zero_s,
         seconds(end) - record.zero_s if isinstance(end, int | float) else None,
@@ -128,7 +128,7 @@ def _marked(
     )
 
 
-def _drawing(marked: Sequence[Marked], record: Recorded) -> Iterable[str]:
+def _drawing(marked: Sequence[MarkedOperation], record: RunData) -> Iterable[str]:
     if all(one.call for one in marked):
         return timeline(record.history.only(one.call.operation for one in marked if one.call))
     return [f"  {one.process}  {one.start * 1000:.3f} ms  {one.what}" for one in marked]
@@ -193,7 +193,7 @@ class Window:
 
 
 def window(
-    record: Recorded, marked: Sequence[Marked], workers: Iterable[str], worst: Fault | None
+    record: RunData, marked: Sequence[MarkedOperation], workers: Iterable[str], worst: Fault | None
 ) -> Window:
     """Choose a window around the counterexample, else the worst fault's start, else time 0.
 

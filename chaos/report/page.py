@@ -13,7 +13,7 @@ from quorate.chaos.report.grid import grid
 from quorate.chaos.report.lanes import examples
 from quorate.chaos.report.markup import Markup, join, raw, tag
 from quorate.chaos.report.parts import PATTERNS
-from quorate.chaos.report.recorded import Recorded, read_folder
+from quorate.chaos.report.recorded import RunData, read_folder
 
 REPORT = "report.html"
 Scheme = Literal["", "light", "dark"]
@@ -27,7 +27,7 @@ def _asset(name: str) -> Markup:
     return raw(Path(__file__).with_name(name).read_text(encoding="utf-8"))
 
 
-def page(record: Recorded, *, scheme: Scheme = "", paper: bool = False) -> str:
+def page(record: RunData, *, scheme: Scheme = "", paper: bool = False) -> str:
     """Render the report. With `paper`, show only the verdict and charts, for an image."""
     word = tables.word_of(record.run)
     body = tag(
@@ -57,7 +57,7 @@ def page(record: Recorded, *, scheme: Scheme = "", paper: bool = False) -> str:
     return f"<!doctype html>\n{html}\n"
 
 
-def _over(record: Recorded) -> Markup:
+def _over(record: RunData) -> Markup:
     return tag(
         "div",
         tag("span", tag("b", "quorate chaos"), f" · {record.name}"),
@@ -66,7 +66,7 @@ def _over(record: Recorded) -> Markup:
     )
 
 
-def _body(record: Recorded) -> list[Markup]:
+def _body(record: RunData) -> list[Markup]:
     cells = grid(record.end_s)
     recoveries = recovery.recoveries(record.calls, record.faults, record.end_s)
     services = outages.measure(record.calls, record.faults)
@@ -102,7 +102,7 @@ def write_report(folder: Path) -> Path:
     return save_page(read_folder(folder), folder)
 
 
-def save_page(record: Recorded, folder: Path) -> Path:
+def save_page(record: RunData, folder: Path) -> Path:
     """Like `write_report`, for a run that has been read already."""
     text = page(record)
     target = folder / REPORT

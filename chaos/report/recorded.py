@@ -61,7 +61,7 @@ class Call:
 
 
 @dataclass
-class Recorded:
+class RunData:
     """All the data of a report."""
 
     name: str
@@ -92,7 +92,7 @@ class Recorded:
         return tuple(sorted(found))
 
 
-def read_folder(folder: Path) -> Recorded:
+def read_folder(folder: Path) -> RunData:
     """Read a run folder, treating missing files as empty.
 
     Raises `FileNotFoundError` if the folder does not exist.
@@ -119,7 +119,7 @@ def _lines(path: Path) -> Iterable[str]:
 
 def recorded(
     name: str, run: str = "", history: Iterable[str] = (), faults: Iterable[str] = ()
-) -> Recorded:
+) -> RunData:
     """Parse the contents of a run's files. Malformed contents never raise an error."""
     notes: list[str] = []
     body = _run(run, notes)
@@ -136,7 +136,7 @@ def recorded(
         for one in faults_of(spoken, zero)
     ]
     notes += [note for note in repaired.notes if note not in notes]
-    return Recorded(name, body, calls, struck, repaired, zero, notes[:NOTES_MAX])
+    return RunData(name, body, calls, struck, repaired, zero, notes[:NOTES_MAX])
 
 
 def calls_of(history: History, zero_s: float) -> list[Call]:

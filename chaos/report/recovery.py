@@ -24,7 +24,7 @@ SERVED_FAULTS_MAX = 100
 
 
 @dataclass(slots=True)
-class Served:
+class SideCalls:
     """The calls that one side made at one consistency level during all faults of one name."""
 
     fault: str
@@ -52,13 +52,13 @@ class Served:
 
 def served(
     calls: Sequence[Call], faults: Sequence[Fault], hosts: Sequence[str], end_s: float
-) -> list[Served]:
+) -> list[SideCalls]:
     """Summarize the first `SERVED_FAULTS_MAX` faults by name, side and level.
 
     The sides follow from all faults that were active when a fault began.
     """
     starts, names = [call.start for call in calls], level_names(calls)
-    found: dict[tuple[str, tuple[str, ...], str], Served] = {}
+    found: dict[tuple[str, tuple[str, ...], str], SideCalls] = {}
     for fault in faults[:SERVED_FAULTS_MAX]:
         end = fault.lasts_until(end_s)
         running = [f for f in faults if f.begin <= fault.begin < f.lasts_until(end_s) or f is fault]
@@ -73,7 +73,7 @@ def served(
             one = found.get((fault.name, side, level))
             if one is None:
                 most = 2 * len(side) > len(hosts) and not gone.intersection(side)
-                one = Served(fault.name, side, most, level, fault.number)
+                one = SideCalls(fault.name, side, most, level, fault.number)
                 found[fault.name, side, level] = one
             if id(one) not in counted:
                 counted.add(id(one))

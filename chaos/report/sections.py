@@ -14,11 +14,11 @@ from quorate.chaos.report import charts, figures, filmstrip, recovery, strips, u
 from quorate.chaos.report import faults as fault_facts
 from quorate.chaos.report.canvas import style_of
 from quorate.chaos.report.grid import Grid, grid
-from quorate.chaos.report.lanes import Example, Marked, lanes, window
+from quorate.chaos.report.lanes import Counterexample, MarkedOperation, lanes, window
 from quorate.chaos.report.markup import Markup, join, tag
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
 from quorate.chaos.report.parts import figure, folded, legend, table
-from quorate.chaos.report.recorded import Call, Recorded
+from quorate.chaos.report.recorded import Call, RunData
 
 BAND_WORDS = {
     "cut": "links cut",
@@ -30,7 +30,7 @@ SERVED_ROWS_MAX = 60
 SERVICES_MAX = 200
 
 
-def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -> Markup:
+def outage_section(record: RunData, services: Sequence[Service], cells: Grid) -> Markup:
     caption = (
         "An outage lasts from the first call that waits or fails until the next one succeeds. "
         "The bold rows show the cluster, which serves while any host does. A host has its own "
@@ -52,7 +52,7 @@ def outage_section(record: Recorded, services: Sequence[Service], cells: Grid) -
     )
 
 
-def pace_section(record: Recorded, cells: Grid) -> Markup:
+def pace_section(record: RunData, cells: Grid) -> Markup:
     load = _load(record)
     pace = figures.pace(load, cells)
     total = pace.total_per_s()
@@ -80,7 +80,7 @@ def pace_section(record: Recorded, cells: Grid) -> Markup:
     )
 
 
-def _load(record: Recorded) -> list[Call]:
+def _load(record: RunData) -> list[Call]:
     """Return all calls but the final reads, naming the level if an operation has several."""
     load = [call for call in record.calls if not call.final]
     levels = Counter(name for name, _ in {(call.f, call.level) for call in load})
@@ -90,16 +90,16 @@ def _load(record: Recorded) -> list[Call]:
     ]
 
 
-def _first_fault(record: Recorded) -> float:
+def _first_fault(record: RunData) -> float:
     return min((fault.begin for fault in record.faults), default=record.end_s)
 
 
-def _bands(record: Recorded) -> list[tuple[str, str]]:
+def _bands(record: RunData) -> list[tuple[str, str]]:
     found = dict.fromkeys(style_of(fault) for fault in record.faults)
     return [(f"band {look}", BAND_WORDS[look]) for look in BAND_WORDS if look in found]
 
 
-def latency_section(record: Recorded, cells: Grid) -> Markup:
+def latency_section(record: RunData, cells: Grid) -> Markup:
     load = _load(record)
     found = figures.latency(load, cells)
     whole = figures.latency(load, grid(0.0))
@@ -123,7 +123,7 @@ def latency_section(record: Recorded, cells: Grid) -> Markup:
     )
 
 
-def who_section(record: Recorded, cells: Grid) -> Markup:
+def who_section(record: RunData, cells: Grid) -> Markup:
     rows = figures.availability(record.calls, cells)
     shares = {
         row: (sum(c.ok for c in line), sum(c.answered for c in line)) for row, line in rows.items()
@@ -158,7 +158,7 @@ def who_section(record: Recorded, cells: Grid) -> Markup:
     return join([chart, _served(served, short)]) if served else chart
 
 
-def _served(served: Sequence[recovery.Served], cut_short: bool) -> Markup:
+def _served(served: Sequence[recovery.SideCalls], cut_short: bool) -> Markup:
     rows = [
         (
             f"{one.fault} ({units.many(one.times, 'time')})" if one.times > 1 else one.fault,
@@ -198,7 +198,7 @@ def _served(served: Sequence[recovery.Served], cut_short: bool) -> Markup:
     )
 
 
-def network_section(record: Recorded, cells: Grid) -> Markup:
+def network_section(record: RunData, cells: Grid) -> Markup:
     frames = fault_facts.film(record.faults, record.end_s)
     shown = fault_facts.picked(frames, filmstrip.FRAMES_MAX)
     pairs = strips.faulty_links(record.faults)
@@ -242,7 +242,7 @@ def network_section(record: Recorded, cells: Grid) -> Markup:
 
 
 def workers_section(
-    record: Recorded, cells: Grid, marked: Sequence[Marked], worst: fault_facts.Fault | None
+    record: RunData, cells: Grid, marked: Sequence[MarkedOperation], worst: fault_facts.Fault | None
 ) -> Markup:
     wanted = [one.call.worker for one in marked if one.call]
     found, left_out = lanes(record.calls, cells, wanted)
@@ -279,7 +279,7 @@ def workers_section(
     return join([overview, tag("div", detail, class_="screen")])
 
 
-def example_section(example: Example) -> Markup:
+def example_section(example: Counterexample) -> Markup:
     guilty = [str(number) for number, one in enumerate(example.marked, 1) if one.guilty]
     caption = (
         f"{units.many(len(example.marked) + example.more, 'operation')} that no correct "

@@ -16,7 +16,7 @@ from quorate.chaos.report.lanes import objects, verdicts_of
 from quorate.chaos.report.markup import Markup, clip, join, tag
 from quorate.chaos.report.outages import Service
 from quorate.chaos.report.parts import WORDS, chip, folded, sign, table
-from quorate.chaos.report.recorded import Recorded
+from quorate.chaos.report.recorded import RunData
 from quorate.consistency.check.names import MODELS
 
 FAULT_ROWS_MAX = 80
@@ -49,7 +49,7 @@ def word_of(run: Mapping[str, Any]) -> str:
     return "unknown"
 
 
-def title_of(record: Recorded) -> str:
+def title_of(record: RunData) -> str:
     options = options_of(record.run)
     workload, nemesis = options.get("workload"), options.get("nemesis")
     own = record.run.get("title") or record.run.get("experiment")
@@ -65,7 +65,7 @@ def expectations_of(run: Mapping[str, Any]) -> list[dict[str, Any]]:
     return list(objects(run.get("expectations")))
 
 
-def expectation_list(record: Recorded) -> Markup:
+def expectation_list(record: RunData) -> Markup:
     rows = [
         (
             chip(str(one.get("verdict"))),
@@ -83,7 +83,7 @@ def expectation_list(record: Recorded) -> Markup:
     )
 
 
-def reasons_of(record: Recorded) -> list[str]:
+def reasons_of(record: RunData) -> list[str]:
     """Return the recorded reasons for the verdict."""
     run = record.run
     found = [
@@ -129,7 +129,7 @@ def _conclusion(run: Mapping[str, Any]) -> str:
     return CONCLUSIONS[word]
 
 
-def banner(record: Recorded) -> Markup:
+def banner(record: RunData) -> Markup:
     word = word_of(record.run)
     reasons = reasons_of(record)
     strings = [tag("p", clip(reason, 600)) for reason in reasons[: 1 if word == "broken" else 3]]
@@ -158,7 +158,7 @@ def banner(record: Recorded) -> Markup:
     )
 
 
-def tiles(record: Recorded) -> Markup:
+def tiles(record: RunData) -> Markup:
     ok = [call for call in record.calls if call.outcome == "ok"]
     unknown = sum(call.outcome not in ("ok", "fail") for call in record.calls)
     spread = figures.spread(call.took_s or 0.0 for call in ok)
@@ -202,7 +202,7 @@ def _tiles(shown: Sequence[tuple[str, str, str]]) -> Markup:
     return tag("dl", join(cells), class_="tiles")
 
 
-def promise(record: Recorded) -> Markup:
+def promise(record: RunData) -> Markup:
     found: list[str] = []
     own = record.run.get("promise")
     if isinstance(own, str) and own:
@@ -242,7 +242,7 @@ def command(run: Mapping[str, Any]) -> str:
     return shlex.join(parts)
 
 
-def replay(record: Recorded) -> Markup:
+def replay(record: RunData) -> Markup:
     text = command(record.run)
     note = (
         "The seed determines the calls and faults, but the timing of real processes varies. A "
@@ -330,7 +330,7 @@ def _back(value: float | None, one: recovery.Recovery) -> str:
     return "not seen" if one.watched_s > 0 else NOT_MEASURED
 
 
-def verdict_list(record: Recorded) -> Markup:
+def verdict_list(record: RunData) -> Markup:
     parts: list[str] = []
     for verdict in verdicts_of(record.run):
         lines = [
@@ -359,7 +359,7 @@ def verdict_list(record: Recorded) -> Markup:
     return tag("section", tag("h2", "Checkers"), join(body), class_="card", id="judges")
 
 
-def environment(record: Recorded) -> Markup:
+def environment(record: RunData) -> Markup:
     """Render the options and versions in `run.json`, and any defects of the recorded data."""
     parts: list[Markup] = []
     known = {"verdicts", "verdict", "promise", "command", "replay", "outages", "expectations"}

@@ -11,7 +11,7 @@ from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
 from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.grid import Grid
-from quorate.chaos.report.lanes import Lane, Marked, Window, natural
+from quorate.chaos.report.lanes import Lane, MarkedOperation, Window, natural
 from quorate.chaos.report.markup import Markup, clip, tag
 from quorate.chaos.report.recorded import Call
 
@@ -28,7 +28,7 @@ def lanes_chart(
     lanes: Sequence[Lane],
     cells: Grid,
     faults: Sequence[Fault],
-    marked: Sequence[Marked],
+    marked: Sequence[MarkedOperation],
     width: int,
 ) -> Markup:
     """Draw the outcomes of every client, per bucket, over the whole test."""
@@ -72,7 +72,7 @@ def _pin(x: float, y: float, number: int) -> Markup:
 
 
 def window_chart(
-    window: Window, faults: Sequence[Fault], marked: Sequence[Marked], width: int
+    window: Window, faults: Sequence[Fault], marked: Sequence[MarkedOperation], width: int
 ) -> Markup:
     """Draw calls as bars: solid if acknowledged, hollow if refused, dashed if unknown."""
     canvas = Canvas(width, window.end, _left(width), window.begin)
@@ -117,7 +117,7 @@ def tip(call: Call) -> str:
     return clip(f"{call.worker} {call.f}{key} · {call.outcome} · {call.start:.3f} s · {took}", 120)
 
 
-def example_chart(marked: Sequence[Marked], width: int) -> Markup:
+def example_chart(marked: Sequence[MarkedOperation], width: int) -> Markup:
     """Draw the counterexample with one row per operation, in event order and not to scale."""
     canvas = Canvas(width, 1.0, 8)
     moments = sorted({t for one in marked for t in (one.start, one.end) if t is not None})
@@ -143,7 +143,7 @@ def example_chart(marked: Sequence[Marked], width: int) -> Markup:
     return canvas.svg(bottom + 6, *parts, label="example", aligned=False)
 
 
-def _bar_label(canvas: Canvas, one: Marked, bar: tuple[float, float], y: float) -> Markup:
+def _bar_label(canvas: Canvas, one: MarkedOperation, bar: tuple[float, float], y: float) -> Markup:
     """Draw an operation's description above its bar, aligned wherever there is room."""
     letters = 46 if canvas.narrow else 110
     text = clip(f"{one.process}  {one.what}", letters)

@@ -25,7 +25,7 @@ from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.reader import BackupFile
 from quorate.hosts.backup.recover import go_alone, plan_for, read_survivor
-from quorate.hosts.backup.restore import Restored, RestoreJob
+from quorate.hosts.backup.restore import RestoredHost, RestoreJob
 from quorate.hosts.datadir.folder import LOG, STORES
 from quorate.hosts.host import Host
 
@@ -54,7 +54,7 @@ async def back_up(host: Host, timeout_s: float) -> bytes:
 
 def restore(backup: bytes, machines: Sequence[Machine], rng: random.Random, wall_s: float) -> None:
     """Run `quorate restore` for stopped machines with empty disks, at their usual addresses."""
-    hosts = [Restored(one.id, Path(one.id), f"{one.id}:1") for one in machines]
+    hosts = [RestoredHost(one.id, Path(one.id), f"{one.id}:1") for one in machines]
     RestoreJob(VirtualBackup(backup), hosts, VirtualDisks(machines, rng, wall_s)).run()
 
 

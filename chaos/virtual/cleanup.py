@@ -18,7 +18,7 @@ CLOSE_ATTEMPTS_MAX = 100
 """How often a piece of code is closed. Each `await` in its cleanup takes another attempt."""
 
 
-class Leftovers:
+class GeneratorTracker:
     """Tracks the async generators of one simulation, which closing their tasks does not end."""
 
     def __init__(self) -> None:

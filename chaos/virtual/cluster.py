@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.cleanup import Leftovers
+from quorate.chaos.virtual.cleanup import GeneratorTracker
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
 from quorate.chaos.virtual.loop import Act, IncarnationLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
-from quorate.chaos.virtual.stdlib_patches import Ambient
-from quorate.chaos.virtual.time import Hardware, Process
+from quorate.chaos.virtual.stdlib_patches import StdlibPatches
+from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, UsageError
 from quorate.hosts.host import Host
@@ -74,14 +74,14 @@ class SharedLoop(IncarnationLoop):
 
     def __init__(self, world: World) -> None:
         self.incarnation = Process(
-            world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0
+            world.queue, MachineClock(world.queue, skew_s=0, rate=1), clock_offset_s=0
         )
         super().__init__(self.incarnation, lambda text: world.on_trouble("somebody", text))
         self.world = world
         self._uncaught: BaseException | None = None
-        self._leftovers = Leftovers()
+        self._leftovers = GeneratorTracker()
         self.processes = Processes(world.queue, self.incarnation)
-        self.ambient = Ambient(world.seed, lambda: self.processes.current or self.incarnation)
+        self.ambient = StdlibPatches(world.seed, lambda: self.processes.current or self.incarnation)
 
     def call_soon(
         self, callback: Act, *args: Any, context: Context | None = None

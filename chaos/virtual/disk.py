@@ -22,7 +22,7 @@ from quorate.core.clock import Scheduler
 from quorate.core.errors import CorruptStorage
 from quorate.core.machine.store import TABLES as MACHINE_TABLES
 from quorate.core.raft.journal import TABLES, Journal
-from quorate.core.raft.state_adapter import MachineState
+from quorate.core.raft.state_adapter import StateAdapter
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.state_store import StateStore
@@ -148,7 +148,7 @@ class VirtualFolder(DataFolder):
         self.journal = Journal(self.log, folder_id=disk.folder_id, mark=disk.mark)
         self._places = _Generations(disk, self._scheduler)
         self._stores: VirtualStores | None = None
-        self.state = MachineState(
+        self.state = StateAdapter(
             generations=self._places,
             generation=self.journal.generation,
             snapshots=lambda engine: _Snapshots(disk, engine, self._scheduler),

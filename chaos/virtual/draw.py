@@ -8,7 +8,7 @@ from typing import Any
 
 from quorate.chaos.virtual.faults import USUAL
 from quorate.chaos.virtual.nemesis import plan
-from quorate.chaos.virtual.network import Weather
+from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.options import SECONDS, Options
 
 FAILING_PER_S_MAX = 1.0
@@ -51,7 +51,7 @@ def draw(
     rng = random.Random(f"virtual {seed}")
     count = rng.choice((3, 3, 3, 4, 5))
     wan = rng.random() < 0.15
-    weather = Weather(
+    weather = LinkProfile(
         delay_min_s=0.01 if wan else 0.0003,
         delay_max_s=0.03 if wan else 0.003,
         ghost_probability=rng.choice((0.0, 0.3, 0.8)),

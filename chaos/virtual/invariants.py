@@ -16,7 +16,7 @@ from quorate.hosts.model.lifecycle import Status
 CHECK_S = 0.02
 
 
-class Guard:
+class InvariantChecker:
     """Polls the hosts for duplicate activations and holders. Apply `changes()` while it runs."""
 
     def __init__(self, world: World) -> None:

@@ -18,7 +18,7 @@ from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.links import EntryPoint, VirtualLinks
 from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.storage.disk_model import DiskImage
-from quorate.chaos.virtual.time import EventQueue, Hardware, Process
+from quorate.chaos.virtual.time import EventQueue, MachineClock, Process
 from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.faults import StorageFaults
 from quorate.hosts.agents.placement.placement import nothing_measured
@@ -42,8 +42,8 @@ class MachineListener(Protocol):
     def on_stopped(self, machine: Machine, error: Exception) -> None: ...
 
 
-class Waking:
-    """Replaces `stalls.waking`, because a simulated machine knows when it was paused."""
+class VirtualSuspendDetector:
+    """Replaces `SuspendDetector`, because a simulated machine knows when it was paused."""
 
     def __init__(self, machine: Machine, on_woke: Callable[[], object]) -> None:
         self._machine = machine
@@ -76,7 +76,7 @@ class Machine:
         self.rng = random.Random(f"machine {host_id} {seed}")
         self.disk = MachineDisk.fresh(self.rng)
         rate = 1.0 + self.rng.uniform(-drift, drift)
-        self.hardware = Hardware(queue, skew_s=self.rng.uniform(-skew_s, skew_s), rate=rate)
+        self.hardware = MachineClock(queue, skew_s=self.rng.uniform(-skew_s, skew_s), rate=rate)
         self.incarnation: Process | None = None
         self.host: Host | None = None
         self.folder: VirtualFolder | None = None
@@ -141,7 +141,7 @@ class Machine:
             open_folder=self._open_folder,
             make_copies=lambda data, stores: VirtualCopies(self.disk.model, data, stores),
             make_probe=lambda: nothing_measured,
-            make_waking=lambda _, on_woke: Waking(self, on_woke),
+            make_waking=lambda _, on_woke: VirtualSuspendDetector(self, on_woke),
         )
 
     async def _begin(self, host: Host) -> None:

@@ -17,7 +17,7 @@ from quorate.chaos.virtual.world import World
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class FaultSpec:
     """One scheduled fault. `dice` is the seed of its random generator."""
 
     at_s: float
@@ -29,13 +29,13 @@ Kind = Callable[["Nemesis", random.Random], object]
 OnDisk = Literal["wiped", "copied", "put back"]
 
 
-def plan(seed: object, kinds: Sequence[str], per_s: float, seconds: float) -> tuple[Trouble, ...]:
+def plan(seed: object, kinds: Sequence[str], per_s: float, seconds: float) -> tuple[FaultSpec, ...]:
     """Draw a fault schedule that lasts `seconds`, with about `per_s` faults per second."""
     rng = random.Random(f"nemesis {seed}")
-    troubles: list[Trouble] = []
+    troubles: list[FaultSpec] = []
     at_s = rng.expovariate(per_s)
     while at_s < seconds and kinds:
-        troubles.append(Trouble(at_s, rng.choice(kinds), rng.getrandbits(32)))
+        troubles.append(FaultSpec(at_s, rng.choice(kinds), rng.getrandbits(32)))
         at_s += rng.expovariate(per_s)
     return tuple(troubles)
 
@@ -46,7 +46,7 @@ class Nemesis:
     def __init__(
         self,
         world: World,
-        troubles: Sequence[Trouble],
+        troubles: Sequence[FaultSpec],
         kinds: Mapping[str, Kind],
         *,
         on_start: Callable[[Machine], object],
@@ -69,7 +69,7 @@ class Nemesis:
         for trouble in self._troubles:
             self.world.queue.after(trouble.at_s, lambda trouble=trouble: self._strike(trouble))
 
-    def _strike(self, trouble: Trouble) -> None:
+    def _strike(self, trouble: FaultSpec) -> None:
         if not self.over:
             self.counts[trouble.kind] = self.counts.get(trouble.kind, 0) + 1
             self._kinds[trouble.kind](self, random.Random(trouble.dice))

@@ -21,7 +21,7 @@ from quorate.core.raft.forwarding import FORWARDED
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, ProtocolError, number_of
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.pacer import Pacer
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 
 SIM_LIMITS = WireLimits(
     chunk_bytes=4 * 1024,
@@ -55,7 +55,7 @@ class Host(Protocol):
 
 
 @dataclass(slots=True)
-class Weather:
+class LinkProfile:
     """The behaviour of links without faults. Times are in seconds."""
 
     delay_min_s: float = 0.0003
@@ -83,7 +83,7 @@ class Weather:
 class Connection:
     """One connection of a link."""
 
-    def __init__(self, decoder: Decoder, lanes: Lanes, generation: int) -> None:
+    def __init__(self, decoder: Decoder, lanes: SendQueues, generation: int) -> None:
         self.generation = generation
         self.decoder = decoder
         self.pacer = Pacer(lanes)
@@ -170,9 +170,9 @@ class Network:
     queue: EventQueue
     rng: random.Random
     transcript: Transcript
-    weather: Weather = field(default_factory=Weather)
+    weather: LinkProfile = field(default_factory=LinkProfile)
     # Looked up at each call, so that an injected bug can replace the class.
-    make_lanes: Callable[[WireLimits], Lanes] = lambda limits: Lanes(limits)
+    make_lanes: Callable[[WireLimits], SendQueues] = lambda limits: SendQueues(limits)
     link_class: type[Link] = Link
     on_malformed: Callable[[str, str, str], object] = lambda source, target, text: None
     hosts: dict[str, Host] = field(default_factory=dict[str, Host])

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorate.chaos.virtual.nemesis import Trouble
-from quorate.chaos.virtual.network import Weather
+from quorate.chaos.virtual.nemesis import FaultSpec
+from quorate.chaos.virtual.network import LinkProfile
 
 SECONDS = 5.0
 """The default duration of the faults, in virtual seconds."""
@@ -19,10 +19,10 @@ class Options:
 
     seed: int
     subjects: tuple[str, ...]
-    troubles: tuple[Trouble, ...]
+    troubles: tuple[FaultSpec, ...]
     seconds: float = SECONDS
     hosts: int = 3
-    weather: Weather = field(default_factory=Weather)
+    weather: LinkProfile = field(default_factory=LinkProfile)
     drift: float = 0.0
     skew_s: float = 0.0
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any])

@@ -21,8 +21,8 @@ from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakSet
 
 from quorate.chaos.patches import Change
-from quorate.chaos.virtual.time import Act, EventQueue, Hardware, Incarnation, Process
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.chaos.virtual.time import Act, EventQueue, Incarnation, MachineClock, Process
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
 from quorate.hosts.agents.runs.replay.tasks import StableHashTask
 from quorate.hosts.host import Host
@@ -34,7 +34,7 @@ Task = asyncio.Task[Any]
 HOLD_S = 0.002
 """How long a killed host's tasks wait for their cancellation, so that they begin no new work."""
 SEARCH_LEVELS_MAX = 4
-"""How many attributes may lie between an object of a host and that host's `OwnLoop`."""
+"""How many attributes may lie between an object of a host and that host's `LoopGuard`."""
 _PRODUCT = ("quorate.core.", "quorate.hosts.", "quorate.consistency.")
 _mark_cancelled: Callable[[Task], bool] = vars(asyncio.Future)["cancel"]
 """Unlike `Task.cancel`, this does not resume the task."""
@@ -45,7 +45,7 @@ class HostProcess(Process):
     """The process of one `Host` object, from its creation until it is killed."""
 
     def __init__(
-        self, queue: EventQueue, shared: Incarnation, hardware: Hardware, host: Host
+        self, queue: EventQueue, shared: Incarnation, hardware: MachineClock, host: Host
     ) -> None:
         super().__init__(queue, hardware, clock_offset_s=0)
         self._shared = shared
@@ -73,7 +73,7 @@ class Processes:
         self._queue, self._shared = queue, shared
         self._hosts: WeakKeyDictionary[Host, HostProcess] = WeakKeyDictionary()
         self._paths: dict[type, tuple[str, ...] | None] = {}
-        """For each class of the product, the attributes that lead to its host's `OwnLoop`."""
+        """For each class of the product, the attributes that lead to its host's `LoopGuard`."""
         self._owners: dict[object, HostProcess] = {}
         self._visitors: dict[object, HostProcess] = {}
         self._spawned: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
@@ -83,7 +83,7 @@ class Processes:
         self._buried: dict[Task, None] = {}
         """Kept until the end, because collecting a coroutine runs its `finally` blocks."""
 
-    def add(self, host: Host, hardware: Hardware, run: Callable[[Act], object]) -> HostProcess:
+    def add(self, host: Host, hardware: MachineClock, run: Callable[[Act], object]) -> HostProcess:
         """Create the process of a new host. `run` runs a callback in the event loop."""
         process = self._hosts[host] = HostProcess(self._queue, self._shared, hardware, host)
 
@@ -296,7 +296,7 @@ def _path_to_loop(part: object) -> tuple[str, ...] | None:
     for _ in range(SEARCH_LEVELS_MAX + 1):
         below: list[tuple[tuple[str, ...], object]] = []
         for path, one in level:
-            if isinstance(one, OwnLoop):
+            if isinstance(one, LoopGuard):
                 return path
             slots = (name for kind in type(one).__mro__ for name in getattr(kind, "__slots__", ()))
             for name in (*getattr(one, "__dict__", ()), *slots):

@@ -1,6 +1,6 @@
 """Turns seeds into runs, and runs many seeds in parallel.
 
-A `Task` and a seed give the same run in any process. Reports are returned in seed order.
+A `BatchOptions` and a seed give the same run in any process. Reports are returned in seed order.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ KNOWN = Path(__file__).with_name("seeds.txt")
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class BatchOptions:
     """The options shared by all seeds of a batch.
 
     Attributes:
@@ -111,14 +111,14 @@ def seeded(seed: int) -> Generator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class SeedResult:
     """A run's report and the processor time that it took."""
 
     report: Report
     processor_s: float
 
 
-def run_seeds(task: Task, seeds: Iterable[int], jobs: int) -> Generator[Done]:
+def run_seeds(task: BatchOptions, seeds: Iterable[int], jobs: int) -> Generator[SeedResult]:
     """Run all seeds, `jobs` at a time, and yield the results in order."""
     if jobs <= 1:
         for seed in seeds:
@@ -141,11 +141,11 @@ def _leave_interrupts_to_the_parent() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
-def _timed(task: Task, seed: int) -> Done:
+def _timed(task: BatchOptions, seed: int) -> SeedResult:
     began = time.process_time()
     with collected_once():  # a run cannot collect its own world, which it still refers to
         report = task.run(task.options(seed))
-    return Done(report, time.process_time() - began)
+    return SeedResult(report, time.process_time() - began)
 
 
 def known_seeds(subject: str) -> list[int]:

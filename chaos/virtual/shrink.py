@@ -20,7 +20,7 @@ Try = Callable[[tuple[int, ...]], Report]
 
 
 @dataclass(frozen=True, slots=True)
-class Reduced:
+class ShrinkResult:
     """The indexes of the remaining faults, and the report of the run with only those."""
 
     only: tuple[int, ...]
@@ -33,7 +33,7 @@ def kind_of(finding: str) -> str:
     return re.sub(r"\b(?:[a-g]|0x[0-9a-f]+)\b|\d+(?:\.\d+)?", "…", finding)
 
 
-def reduce(broken: Report, count: int, attempt: Try, tries_max: int = TRIES_MAX) -> Reduced:
+def reduce(broken: Report, count: int, attempt: Try, tries_max: int = TRIES_MAX) -> ShrinkResult:
     """Remove as many of the `count` faults as possible, in halves first and then smaller parts."""
     wanted = kind_of(broken.findings[0])
     best = broken
@@ -47,7 +47,7 @@ def reduce(broken: Report, count: int, attempt: Try, tries_max: int = TRIES_MAX)
         return True
 
     only, tries = fewest(tuple(range(count)), fails, tries_max)
-    return Reduced(only, best, tries)
+    return ShrinkResult(only, best, tries)
 
 
 def fewest(

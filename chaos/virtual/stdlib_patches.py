@@ -45,7 +45,7 @@ def has_time_machine() -> bool:
     return find_spec("time_machine") is not None
 
 
-class Ambient:
+class StdlibPatches:
     """The time and randomness that user code sees in one simulation.
 
     Args:

@@ -10,7 +10,7 @@ from quorate.chaos.virtual.faults import USUAL
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change
     from quorate.chaos.virtual.machine import Machine
-    from quorate.chaos.virtual.nemesis import Kind, OnDisk, Trouble
+    from quorate.chaos.virtual.nemesis import FaultSpec, Kind, OnDisk
     from quorate.chaos.virtual.options import Options
     from quorate.chaos.virtual.world import World
 
@@ -66,7 +66,7 @@ class Subject:
         self.world, self.options = world, options
 
     @classmethod
-    def planned(cls, options: Options) -> list[Trouble]:
+    def planned(cls, options: Options) -> list[FaultSpec]:
         """Schedule faults in addition to the drawn ones.
 
         Args:

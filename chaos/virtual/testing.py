@@ -18,7 +18,7 @@ from quorate.chaos.virtual.cluster import (
     VirtualPrograms,
     kinds_of,
 )
-from quorate.chaos.virtual.invariants import Guard
+from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
 from quorate.core.errors import QuorateError
 from quorate.hosts.pytest_plugin import RunningCluster, Test
@@ -67,7 +67,7 @@ class VirtualRun(RunningCluster):
             warnings.warn(MISSING, stacklevel=1)
         super().__init__(cluster.loop, cluster)
         self.seed = seed
-        self._guard = Guard(cluster.world)
+        self._guard = InvariantChecker(cluster.world)
         self._began = self._calmed = self._is_recovering = False
         self._runs = 0
         self.faults = Injection(cluster, kinds_of(trouble), per_s, self._programs.is_used)

@@ -124,7 +124,7 @@ class Incarnation:
         self._held.clear()
 
 
-class Hardware:
+class MachineClock:
     """A machine's clock, which is `skew_s` ahead of true time and runs at `rate`."""
 
     def __init__(self, queue: EventQueue, *, skew_s: float, rate: float) -> None:
@@ -153,7 +153,7 @@ class Hardware:
 class Process(Incarnation):
     """A process that uses its machine's wall clock."""
 
-    def __init__(self, queue: EventQueue, hardware: Hardware, *, clock_offset_s: float) -> None:
+    def __init__(self, queue: EventQueue, hardware: MachineClock, *, clock_offset_s: float) -> None:
         super().__init__(queue, clock_rate=hardware.rate, clock_offset_s=clock_offset_s)
         self._hardware = hardware
         self.around: Callable[[Act], object] = lambda act: act()

@@ -17,7 +17,7 @@ from typing import Any
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.links import EntryPoint
 from quorate.chaos.virtual.machine import Machine
-from quorate.chaos.virtual.network import MeshNetwork, Weather
+from quorate.chaos.virtual.network import LinkProfile, MeshNetwork
 from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.errors import StorageFull
@@ -42,7 +42,7 @@ class World:
         hosts: int = 3,
         *,
         queue: EventQueue | None = None,
-        weather: Weather | None = None,
+        weather: LinkProfile | None = None,
         drift: float = 0.0,
         skew_s: float = 0.0,
         echo: Callable[[str], object] | None = None,
@@ -57,7 +57,7 @@ class World:
             self.queue,
             random.Random(f"network {seed}"),
             self.transcript,
-            weather=weather or Weather(),
+            weather=weather or LinkProfile(),
             on_malformed=lambda source, target, text: self.find(
                 f"{target} cannot read what {source} sent: {text}"
             ),

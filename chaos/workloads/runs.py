@@ -51,7 +51,7 @@ class PlannedError(Exception):
     """Raised on purpose."""
 
 
-class Deed(NamedTuple):
+class StepStart(NamedTuple):
     """The start of an external step or of its undo."""
 
     job: int
@@ -76,7 +76,7 @@ def witness(job: int, number: int, undoes: bool) -> None:
     client, key = here("step"), request_id.get()
     record = client.host.runtime.group.machine.kv_get(step_key(*key.split("/", 1)), STEPS)
     row = None if record is None else read_step(record.value)
-    deed = Deed(job, number, undoes, key, row is not None and row.ended)
+    deed = StepStart(job, number, undoes, key, row is not None and row.ended)
     client.recorder.invoke(client.id, "step", id_of(job), list(deed), host=client.host.id)
     client.recorder.ok(client.id, None)
 
@@ -261,7 +261,8 @@ async def _answer(run: Run[Any]) -> object:
 
 
 def check_runs(history: History) -> Verdict:
-    """Check each `start` (value: a `Job`) against its `step`s (value: a `Deed`) and the `ends`.
+    """Check each `start` (value: a `Job`) against its `step`s (value: a `StepStart`) and the
+    `ends`.
 
     An unacknowledged start is checked too if it left any trace before the final read.
     """
@@ -280,7 +281,7 @@ def check_runs(history: History) -> Verdict:
     runs = at_work = again = 0
     for op in starts:
         job, answer = Job(*op.value), ends["answers"].get(op.key)
-        deeds = [Deed(*one.value) for one in steps[op.key]]
+        deeds = [StepStart(*one.value) for one in steps[op.key]]
         began = any(one.invoked < reads[-1].invoked for one in steps[op.key])
         if answer == OPEN and not ends["settled"]:
             at_work += 1
@@ -300,7 +301,7 @@ def evaluate(
     jobs: Iterable[Job],
     answers: Mapping[int, object],
     books: Mapping[str, Sequence[Sequence[int]]],
-    deeds: Sequence[Deed],
+    deeds: Sequence[StepStart],
 ) -> Iterator[str]:
     """Yield the violations. `answers` maps jobs to results or error names; `deeds` are in order."""
     for job in jobs:
@@ -313,7 +314,7 @@ def evaluate(
         yield from _deeds(job, [deed for deed in deeds if deed.job == job.number])
 
 
-def _deeds(job: Job, deeds: Sequence[Deed]) -> Iterator[str]:
+def _deeds(job: Job, deeds: Sequence[StepStart]) -> Iterator[str]:
     last = -1
     for deed in deeds:
         if deed.kept:

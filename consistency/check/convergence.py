@@ -35,7 +35,7 @@ READS = ("read", "final", "digest", "conflicts")
 
 
 @dataclass(slots=True)
-class Replicated:
+class KeyHistory:
     """The updates and reads of one key."""
 
     key: Key
@@ -79,15 +79,15 @@ def check(history: History, *, remove_wins: bool = False) -> Verdict:
     return evaluated("crdt", len(history.operations), found, history=history, unknown=doubts)
 
 
-def _collect(history: History) -> tuple[dict[Key, Replicated], list[Operation]]:
-    keys: dict[Key, Replicated] = {}
+def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
+    keys: dict[Key, KeyHistory] = {}
     feeds: list[Operation] = []
     for op in history.operations:
         if op.f not in UPDATES and op.f not in READS:
             raise MalformedHistory(
                 f"{op.where}: the crdt model supports {', '.join((*UPDATES, *READS))}, not {op.f!r}"
             )
-        one = keys.setdefault(op.key, Replicated(op.key))
+        one = keys.setdefault(op.key, KeyHistory(op.key))
         if op.f in UPDATES:
             one.updates.append(op)
         elif op.outcome != "ok":
@@ -102,7 +102,7 @@ def _collect(history: History) -> tuple[dict[Key, Replicated], list[Operation]]:
 # --- equal replicas -------------------------------------------------------------------------------
 
 
-def _diverged(one: Replicated) -> list[Anomaly]:
+def _diverged(one: KeyHistory) -> list[Anomaly]:
     """Compare the replicas. Sets and siblings are compared regardless of order."""
     unordered = bool(one.words & {"add", "remove", "assign"}) and not one.words & {
         "insert",
@@ -130,7 +130,7 @@ def _same(one: Any, other: Any, *, unordered: bool) -> bool:
 # --- what must be there ---------------------------------------------------------------------------
 
 
-def _lost_or_found(one: Replicated, *, remove_wins: bool) -> list[Anomaly]:
+def _lost_or_found(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
     if one.words & {*ADDS, "remove"}:
         return _collection(one, remove_wins=remove_wins)
     if one.words & set(COUNTS):
@@ -145,7 +145,7 @@ def _lost_or_found(one: Replicated, *, remove_wins: bool) -> list[Anomaly]:
     return []
 
 
-def _collection(one: Replicated, *, remove_wins: bool) -> list[Anomaly]:
+def _collection(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
     adds: dict[Hashable, list[Operation]] = {}
     removes: dict[Hashable, list[Operation]] = {}
     for op in one.updates:
@@ -220,7 +220,7 @@ def _may_know(remove: Operation, add: Operation) -> bool:
 class _Knowledge:
     """Determines which adds a remove had certainly seen."""
 
-    def __init__(self, one: Replicated, adds: dict[Hashable, list[Operation]]) -> None:
+    def __init__(self, one: KeyHistory, adds: dict[Hashable, list[Operation]]) -> None:
         self._adds = adds
         self._shown: dict[tuple[str, Hashable], int] = {}
         """The position at which each host first returned each element."""

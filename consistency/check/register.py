@@ -13,7 +13,7 @@ from quorate.consistency.check import unique_registers
 from quorate.consistency.check.history import NEVER, MalformedHistory, Operation
 from quorate.consistency.check.model import Compiled, Rounds
 from quorate.consistency.check.validation import pair
-from quorate.consistency.check.values import Numbers
+from quorate.consistency.check.values import ValueInterner
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import Code, State
 
@@ -53,7 +53,7 @@ class Register:
         return [("the register" if k is None else f"key {k!r}", ops) for k, ops in parts.items()]
 
     def compile(self, operations: Sequence[Operation]) -> Compiled:
-        numbers = Numbers()
+        numbers = ValueInterner()
         initial = numbers.of(self._initial)
         kept, codes = self._codes(operations, numbers)
         reads = [code[0] in (READ, KEPT) for code in codes]
@@ -62,7 +62,7 @@ class Register:
         return Compiled(kept, list[Code](codes), reads, initial, step, needs, gives)
 
     def _codes(
-        self, operations: Sequence[Operation], numbers: Numbers
+        self, operations: Sequence[Operation], numbers: ValueInterner
     ) -> tuple[list[Operation], list[RegisterCode]]:
         """Encode all but failed operations, unknown reads and unobserved unknown writes."""
         pairs = [(op, code(op, numbers)) for op in operations if _matters(op)]
@@ -78,7 +78,7 @@ class Register:
         return [op for op, _ in useful], [c for _, c in useful]
 
     def signs(self, operations: Sequence[Operation]) -> tuple[list[Anomaly], bool]:
-        numbers = Numbers()
+        numbers = ValueInterner()
         initial = numbers.of(self._initial)
         kept, codes = self._codes(operations, numbers)
         return unique_registers.check(kept, codes, initial, numbers.values)
@@ -88,7 +88,7 @@ class Register:
 
         If there is no failed swap, then offer each value with all operations that involve it.
         """
-        numbers = Numbers()
+        numbers = ValueInterner()
         initial = numbers.of(self._initial)
         pairs = [(op, code(op, numbers)) for op in operations if _matters(op)]
         useless = [[op] for op in operations if not _matters(op)]
@@ -135,7 +135,7 @@ def _check(op: Operation) -> None:
             )
 
 
-def code(op: Operation, numbers: Numbers) -> RegisterCode:
+def code(op: Operation, numbers: ValueInterner) -> RegisterCode:
     """The operation as the search sees it."""
     if op.f == "read":
         return (READ, numbers.of(op.result), 0)

@@ -37,7 +37,7 @@ def show(value: Any) -> str:
     return text if len(text) <= SHOWN_LETTERS_MAX else text[: SHOWN_LETTERS_MAX - 1] + "…"
 
 
-class Numbers:
+class ValueInterner:
     """Maps equal values to the same small integer, so that the search compares integers."""
 
     __slots__ = ("_known", "values")

@@ -22,7 +22,7 @@ KIND = "wrong-witness"
 Place = tuple[int, int, int, int]
 
 
-class Witnessed(NamedTuple):
+class WitnessResult(NamedTuple):
     """The result of a witness check."""
 
     word: Literal["proved", "wrong", "absent"]
@@ -30,7 +30,7 @@ class Witnessed(NamedTuple):
     anomalies: list[Anomaly] = []  # noqa: RUF012  (never changed)
 
 
-def check(compiled: Compiled, steps_max: int) -> Witnessed:
+def check(compiled: Compiled, steps_max: int) -> WitnessResult:
     """Check the order of the witnesses of one part."""
     placed: list[tuple[Place, int]] = []
     floating: list[int] = []
@@ -38,11 +38,11 @@ def check(compiled: Compiled, steps_max: int) -> Witnessed:
         if op.witness is not None:
             placed.append((_place(op, compiled.reads[i]), i))
         elif op.outcome == "ok":
-            return Witnessed("absent")
+            return WitnessResult("absent")
         else:
             floating.append(i)
     if not placed:
-        return Witnessed("absent")
+        return WitnessResult("absent")
     placed.sort()
     order = [i for _, i in placed]
     shared = any(a[0][:3] == b[0][:3] and a[0][2] == 0 for a, b in pairwise(placed))
@@ -53,16 +53,16 @@ def check(compiled: Compiled, steps_max: int) -> Witnessed:
         found = search(calls, compiled.initial, compiled.step, steps_max)
         steps = found.steps
         if found.linearizable is None:
-            return Witnessed("absent", steps)
+            return WitnessResult("absent", steps)
         if found.linearizable:
-            return Witnessed("proved", steps)
+            return WitnessResult("proved", steps)
         op = compiled.operations[order[found.stuck]]
         anomaly = Anomaly(
             KIND,
             f"replaying in the order of the indices does not give {describe(op)!r} ({op.where})",
             (op,),
         )
-    return Witnessed("absent", steps) if shared else Witnessed("wrong", steps, [anomaly])
+    return WitnessResult("absent", steps) if shared else WitnessResult("wrong", steps, [anomaly])
 
 
 def _place(op: Operation, is_read: bool) -> Place:

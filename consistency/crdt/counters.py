@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 
-from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, TOTAL_BITS_MAX
 from quorate.consistency.crdt.values import listed, named, natural, whole
 from quorate.consistency.versions.context import GREATEST_ACTOR, GREATEST_SEQ, inside
@@ -30,7 +30,7 @@ Entry = tuple[int, int, int, int]
 """(latest seq, total, last reset seq or 0, total at that reset)"""
 
 
-class _Counter(Dotted[Entry]):
+class _Counter(DotStore[Entry]):
     """The base of both counters. `dots[actor][seq of the first increment]` is an `Entry`."""
 
     __slots__ = ()
@@ -189,7 +189,7 @@ class _Counter(Dotted[Entry]):
                 delta.context.add_interval(actor, last - 1, last)
             delta.dots[actor] = dict(entries)
 
-    def join_store(self, other: Dotted[Entry]) -> bool:
+    def join_store(self, other: DotStore[Entry]) -> bool:
         dots, others, changed = self.dots, other.dots, False
         for actor, spans in other.context.spans.items():
             held, theirs = dots.get(actor, {}), others.get(actor, {})

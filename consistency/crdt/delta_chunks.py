@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.crdt.base import Crdt
-from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.maps import OrMap
 from quorate.consistency.versions.context import (
     CausalContext,
@@ -36,10 +36,10 @@ depends on the number of elements rather than on their bytes."""
 
 Path = tuple[tuple[str, Crdt], ...]
 """The path through nested maps, as (key, child) pairs."""
-Leaf = tuple[Path, Dotted[Any]]
+Leaf = tuple[Path, DotStore[Any]]
 
 
-class Portion(NamedTuple):
+class DeltaChunk(NamedTuple):
     """One portion. `after` is the cursor for the next one, or None if this is the last."""
 
     crdt: Crdt
@@ -60,25 +60,25 @@ def alive_bytes(crdt: Crdt, bytes_max: int) -> int:
 
 def portion(
     crdt: Crdt, bytes_max: int, *, after: Place = START, seen: CausalContext | None = None
-) -> Portion:
+) -> DeltaChunk:
     """Return the portion that follows the cursor `after`.
 
     It has up to about `bytes_max` bytes and `DOTS_MAX` elements, though a single element may be
     larger. `seen` is the receiver's causal context, or None if the receiver has nothing.
     """
-    cut = _Cut(crdt, bytes_max, {} if seen is None else seen.spans)
+    cut = _ChunkBuilder(crdt, bytes_max, {} if seen is None else seen.spans)
     phase, actor, seq = after
     if phase == NEWS:
         end = cut.walk(cut.notification, actor, seq)
         cut.settle()
         if end is not None:
-            return Portion(cut.part, (NEWS, *end))
+            return DeltaChunk(cut.part, (NEWS, *end))
         actor = seq = 0
     end = cut.walk(cut.gone, actor, seq) if seen is not None else None
-    return Portion(cut.part, None if end is None else (GONE, *end))
+    return DeltaChunk(cut.part, None if end is None else (GONE, *end))
 
 
-class _Cut:
+class _ChunkBuilder:
     """Builds one portion."""
 
     def __init__(self, crdt: Crdt, bytes_max: int, seen: dict[int, Spans]) -> None:
@@ -168,14 +168,14 @@ class _Cut:
             mine = self.part.context.spans
             mine[actor] = union(mine.get(actor, ()), spans)
 
-    def _put(self, path: Path, leaf: Dotted[Any], actor: int, seq: int) -> None:
+    def _put(self, path: Path, leaf: DotStore[Any], actor: int, seq: int) -> None:
         home = self.part
         for key, like in path:
             kinds = cast(OrMap, home).children.setdefault(key, {})
             home = kinds.get(like.code) or kinds.setdefault(
                 like.code, _like(like, self.part.context)
             )
-        cast("Dotted[Any]", home).put_dot(actor, seq, leaf.dots[actor][seq])
+        cast("DotStore[Any]", home).put_dot(actor, seq, leaf.dots[actor][seq])
 
 
 def _like(crdt: Crdt, context: CausalContext) -> Crdt:
@@ -193,7 +193,7 @@ def _leaves(crdt: Crdt, path: Path = ()) -> Iterator[Leaf]:
             for child in kinds.values():
                 yield from _leaves(child, (*path, (key, child)))
     else:
-        yield path, cast("Dotted[Any]", crdt)
+        yield path, cast("DotStore[Any]", crdt)
 
 
 def _cost(path: Path, payload: Any) -> int:

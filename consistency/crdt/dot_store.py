@@ -18,7 +18,7 @@ from quorate.core.codec import Malformed
 P = TypeVar("P")
 
 
-class Dotted(Crdt, Generic[P]):
+class DotStore(Crdt, Generic[P]):
     """A CRDT whose store is `dots[actor][seq] = payload`. Inner dicts are never empty."""
 
     __slots__ = ("dots",)
@@ -69,7 +69,7 @@ class Dotted(Crdt, Generic[P]):
 
     # --- join -------------------------------------------------------------------------------------
 
-    def join_store(self, other: Dotted[P]) -> bool:
+    def join_store(self, other: DotStore[P]) -> bool:
         changed = self._drop_seen(other) if self.dots else False
         mine, dots = self.context.spans, self.dots
         for actor, held in other.dots.items():
@@ -85,7 +85,7 @@ class Dotted(Crdt, Generic[P]):
             self.settle()
         return changed
 
-    def _drop_seen(self, other: Dotted[P]) -> bool:
+    def _drop_seen(self, other: DotStore[P]) -> bool:
         """Drop what the other side has seen and no longer holds."""
         dots, mine, theirs = self.dots, self.context.spans, other.context.spans
         dropped = False

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import REGISTER_BYTES_MAX
 from quorate.consistency.crdt.values import element_bytes, listed, natural, shown, value_bytes
 from quorate.core.codec import Malformed
@@ -18,7 +18,7 @@ from quorate.core.codec import Malformed
 Stamped = tuple[int, bytes]
 
 
-class LwwRegister(Dotted[Stamped]):
+class LwwRegister(DotStore[Stamped]):
     """A register with `set(value)` and `reset`. The last write by stamp, then actor, wins."""
 
     __slots__ = ()
@@ -56,7 +56,7 @@ class LwwRegister(Dotted[Stamped]):
         return natural(stamp, "a stamp"), value_bytes(data, "a value")
 
 
-class MvRegister(Dotted[bytes]):
+class MvRegister(DotStore[bytes]):
     """A register with `set(value)` and `reset`. Its value lists all concurrent writes."""
 
     __slots__ = ()
@@ -81,7 +81,7 @@ class MvRegister(Dotted[bytes]):
         return value_bytes(packed, "a value")
 
 
-class EwFlag(Dotted[None]):
+class EwFlag(DotStore[None]):
     """An enable-wins flag with `enable`, `disable` and `reset`."""
 
     __slots__ = ()

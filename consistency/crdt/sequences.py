@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from collections.abc import Sequence as Items
 from typing import Any, ClassVar, cast
 
-from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import (
     ELEMENT_BYTES_MAX,
     INSERT_ITEMS_MAX,
@@ -30,7 +30,7 @@ Item = tuple[Place, int, bytes]
 _FEW = 64
 
 
-class Sequence(Dotted[Item]):
+class Sequence(DotStore[Item]):
     """insert(index, items), append(item), delete(index, count=1), set(index, value), reset."""
 
     __slots__ = ("_added", "_gone", "cells", "order")

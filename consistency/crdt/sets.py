@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from typing import Any, ClassVar
 
-from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import ELEMENT_BYTES_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.values import element_bytes, shown, value_bytes
 from quorate.consistency.versions.context import CausalContext
@@ -28,7 +28,7 @@ def _bytes_of(op: str, element: Any) -> bytes:
     return element_bytes(element, ELEMENT_BYTES_MAX, "an element")
 
 
-class Elements(Dotted[bytes]):
+class Elements(DotStore[bytes]):
     """The base of the sets. `elements` maps each element to its dots, usually one."""
 
     __slots__ = ("elements",)

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
 from quorate.consistency.events.port import EventReceipt, LogPort
-from quorate.consistency.events.reader import INDEXED, Copies
+from quorate.consistency.events.reader import INDEXED, EventIdIndex
 from quorate.core.errors import QuorateError
 
 QUICK_OPTIONS = frozenset(("consistency", "timeout", "session"))
@@ -28,10 +28,10 @@ class Written(NamedTuple):
     repeated: bool
 
 
-class OwnStrand:
+class LocalEventWriter:
     """This host's strand of one log."""
 
-    def __init__(self, port: LogPort, keys: Keys, copies: Copies) -> None:
+    def __init__(self, port: LogPort, keys: Keys, copies: EventIdIndex) -> None:
         self._copies = copies
         self._port = port
         self._keys = keys
@@ -100,7 +100,7 @@ class OwnStrand:
     async def _index(
         self, event: Event, event_id: str, options: dict[str, Any], port: LogPort
     ) -> None:
-        """Write the entries that `Copies` reads, together so that they share one disk sync."""
+        """Write the entries that `EventIdIndex` reads, together, to share one disk sync."""
         outcomes = await asyncio.gather(
             port.add(self._keys.copies(event_id), f"{event.strand}/{event.number}", options),
             port.put(self._keys.event_id(event_id), list(event.position), options),

@@ -10,10 +10,10 @@ from quorate.consistency.events import event as named
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.folds import FoldFunction, Target
-from quorate.consistency.events.local_writer import OwnStrand
+from quorate.consistency.events.local_writer import LocalEventWriter
 from quorate.consistency.events.notifier import Notifier
 from quorate.consistency.events.port import LogPort
-from quorate.consistency.events.reader import Copies, EventReadOptions, LogReader, RecentIds
+from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
@@ -73,8 +73,8 @@ class LogParts:
     def __init__(self, port: LogPort, name: str) -> None:
         self.keys = Keys(named.check_log_name(name))
         self.strong = StrongStrand(port, self.keys)
-        self.copies = Copies(port, self.keys, self.strong)
-        self.own = OwnStrand(port, self.keys, self.copies)
+        self.copies = EventIdIndex(port, self.keys, self.strong)
+        self.own = LocalEventWriter(port, self.keys, self.copies)
         self.seen: Version = {}
         """The version of the log that callers on this host have seen."""
 

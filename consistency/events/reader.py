@@ -55,7 +55,7 @@ class RecentIds:
         return True
 
 
-class Copies:
+class EventIdIndex:
     """The index of event IDs of one log.
 
     A grow-only set lists the positions of all copies outside the strong strand. A register names
@@ -147,7 +147,7 @@ class LogReader:
         self._port = port
         self._keys = keys
         self._strong = strong
-        self._copies = Copies(port, keys, strong)
+        self._copies = EventIdIndex(port, keys, strong)
 
     async def strands(self, how: EventReadOptions) -> list[str]:
         """Wait for the read level, and return the names of the strands."""

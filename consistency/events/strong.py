@@ -36,7 +36,7 @@ WAITING_EVENTS_MAX = 10_000
 CLOSE_TO_DEADLINE_S = 0.005
 
 
-class Appended(NamedTuple):
+class NewEvent(NamedTuple):
     """A strong event and its position in the Raft log."""
 
     event: Event
@@ -47,13 +47,13 @@ class Appended(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class _Waiting:
+class _PendingAppend:
     event: Event
     """Without its number and stamp."""
     expected: int | None
     until: float
     size_bytes: int
-    done: asyncio.Future[Appended] = field(repr=False)
+    done: asyncio.Future[NewEvent] = field(repr=False)
 
     @property
     def alone(self) -> bool:
@@ -74,7 +74,7 @@ class StrongStrand:
         self._port = port
         self._keys = keys
         self._ns = f"e:{port.store}"
-        self._queue: deque[_Waiting] = deque()
+        self._queue: deque[_PendingAppend] = deque()
         self._runner: asyncio.Task[None] | None = None
         self.batches = 0
 
@@ -113,7 +113,7 @@ class StrongStrand:
 
     # --- appending -------------------------------------------------------------------------------
 
-    async def append(self, event: Event, expected: int | None, timeout: float | None) -> Appended:
+    async def append(self, event: Event, expected: int | None, timeout: float | None) -> NewEvent:
         """Assign the event its number and stamp, and commit it.
 
         Raises `VersionConflict`, `Timeout` (nothing was appended) or `OutcomeUnknown`.
@@ -131,7 +131,7 @@ class StrongStrand:
             )
         until = group.clock.monotonic() + group.seconds(timeout)
         loop = group.own_loop
-        waiting = _Waiting(event, expected, until, size_bytes, loop.create_future())
+        waiting = _PendingAppend(event, expected, until, size_bytes, loop.create_future())
         self._queue.append(waiting)
         if self._runner is None or self._runner.done():
             self._runner = loop.create_task(self._run(), f"append {self._keys.log}")
@@ -150,10 +150,10 @@ class StrongStrand:
                 _end([*batch, *self._queue], Stopped("the host is stopping"))
                 raise
 
-    def _take(self) -> list[_Waiting]:
+    def _take(self) -> list[_PendingAppend]:
         """Take the next batch from the queue, dropping cancelled and expired appends."""
         now = self._group.clock.monotonic()
-        batch: list[_Waiting] = []
+        batch: list[_PendingAppend] = []
         size_bytes = 0
         while self._queue and len(batch) < BATCH_EVENTS_MAX:
             one = self._queue[0]
@@ -168,7 +168,7 @@ class StrongStrand:
                 break
         return batch
 
-    async def _append(self, batch: list[_Waiting]) -> None:
+    async def _append(self, batch: list[_PendingAppend]) -> None:
         """Commit a batch, retrying until its earliest deadline."""
         group = self._group
         until = min(one.until for one in batch)
@@ -195,14 +195,14 @@ class StrongStrand:
                 return
             fresh = False
 
-    def _is_repeated(self, one: _Waiting) -> bool:
+    def _is_repeated(self, one: _PendingAppend) -> bool:
         event_id = one.event.event_id
         found = None if event_id is None else self.find(event_id)
         if found is not None and not one.done.done():
-            one.done.set_result(Appended(found, 0, 0, True))
+            one.done.set_result(NewEvent(found, 0, 0, True))
         return found is not None
 
-    async def _try(self, batch: list[_Waiting], head: _Head, left: float) -> bool:
+    async def _try(self, batch: list[_PendingAppend], head: _Head, left: float) -> bool:
         """Propose one transaction against `head`, and return whether the head still matched."""
         stamp, number = head.stamp, head.number
         events: list[Event] = []
@@ -229,7 +229,7 @@ class StrongStrand:
         self.batches += 1
         for one, event in zip(batch, events, strict=True):
             if not one.done.done():
-                one.done.set_result(Appended(event, term, index, False))
+                one.done.set_result(NewEvent(event, term, index, False))
         return True
 
     async def close(self) -> None:
@@ -238,7 +238,7 @@ class StrongStrand:
             await asyncio.gather(self._runner, return_exceptions=True)
 
 
-def _end(batch: list[_Waiting], error: QuorateError) -> None:
+def _end(batch: list[_PendingAppend], error: QuorateError) -> None:
     for one in batch:
         if not one.done.done():
             one.done.set_exception(error)

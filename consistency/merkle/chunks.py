@@ -11,13 +11,13 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.consistency.merkle import messages
-from quorate.consistency.merkle.ports import START, Absorbed, Message, Place
+from quorate.consistency.merkle.ports import START, AbsorbResult, Message, Place
 from quorate.consistency.merkle.steps import STATES_MAX_KEYS, Next, Round, Step, Stop
 from quorate.core import codec
 from quorate.core.codec import Malformed
 
 
-class TakeStep:
+class FetchStep:
     """Fetches the unknown parts of a large state. The steps in `rest` follow the last part."""
 
     what = "part"
@@ -50,7 +50,7 @@ class TakeStep:
             absorb(whole, self._store, entries, steps, lambda: then(steps), stop)
 
 
-class SeenStep:
+class ContextStep:
     """Fetches the peer's context of a large state, so that only the rest is sent."""
 
     what = "seen"
@@ -62,10 +62,10 @@ class SeenStep:
         return {"store": self._store, "key": self._key}, self._beside
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
-        then([GiveStep(self._store, self._key, messages.plain_of(answer, "seen"), None)])
+        then([UploadStep(self._store, self._key, messages.plain_of(answer, "seen"), None)])
 
 
-class GiveStep:
+class UploadStep:
     """Sends the parts of a large state that the peer has not seen."""
 
     what = "push"
@@ -119,13 +119,13 @@ def pushed(
         return
     whole.keys_gone += len(dead)
 
-    def buried(result: Absorbed) -> None:
+    def buried(result: AbsorbResult) -> None:
         stop(result.failed) if result.failed is not None else then(steps)
 
     whole.data.absorb([[store, key, ["gone", cut]] for key in dead], buried)
 
 
-class GoneStep:
+class CollectedStep:
     """Tells the peer that these keys were deleted and collected here."""
 
     what = "push"
@@ -155,17 +155,17 @@ def absorb(
 ) -> None:
     """Merge received states, and call `then` once they are durable.
 
-    Keys that were already collected here add a `GoneStep` to `steps`.
+    Keys that were already collected here add a `CollectedStep` to `steps`.
     """
 
-    def absorbed(result: Absorbed) -> None:
+    def absorbed(result: AbsorbResult) -> None:
         if result.failed is not None:
             stop(result.failed)
             return
         whole.keys_changed += result.changed
         dead = [key for _, key in result.gone]
         if dead:
-            steps.append(GoneStep(store, dead, result.cut))
+            steps.append(CollectedStep(store, dead, result.cut))
         then()
 
     whole.keys_received += len(entries)

@@ -1,7 +1,8 @@
 """Starts anti-entropy exchanges and routes their messages.
 
-The initiator runs a `Session`, and the peer responds through `ExchangeResponder`. A malformed
-message is counted and raised, and changes nothing. All messages are sent at bulk priority.
+The initiator runs a `ExchangeInitiator`, and the peer responds through `ExchangeResponder`. A
+malformed message is counted and raised, and changes nothing. All messages are sent at bulk
+priority.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from typing import Any
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.descend import RootsStep
 from quorate.consistency.merkle.hashing import TreeHasher
-from quorate.consistency.merkle.initiator import ExchangeConfig, Pacer, Report, Session
-from quorate.consistency.merkle.ports import Data, Message, Send
+from quorate.consistency.merkle.initiator import ExchangeConfig, ExchangeInitiator, Pacer, Report
+from quorate.consistency.merkle.ports import Message, Replica, Send
 from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.steps import Round
 from quorate.consistency.merkle.tree import PAGES
@@ -31,7 +32,7 @@ class Exchange:
 
     def __init__(
         self,
-        data: Data,
+        data: Replica,
         *,
         send: Send,
         clock: Clock,
@@ -45,7 +46,7 @@ class Exchange:
         self._pacer = Pacer(clock, self.settings.rate_bytes_s, self.settings.burst_bytes)
         self._hashing = TreeHasher(data, scheduler, lambda: self._running)
         self._answering = ExchangeResponder(data, self.settings, self._hashing)
-        self._sessions: dict[int, tuple[Session, Done]] = {}
+        self._sessions: dict[int, tuple[ExchangeInitiator, Done]] = {}
         # Start at a random number, so that replies from before a restart match no session.
         self._number = rng.getrandbits(48)
         self._running = True
@@ -79,7 +80,7 @@ class Exchange:
             follow_others=stores is None,
         )
         self._number += 1
-        session = Session(
+        session = ExchangeInitiator(
             self._number,
             peer,
             whole,
@@ -111,12 +112,12 @@ class Exchange:
         for session, _ in list(self._sessions.values()):
             session.end("stopped")
 
-    def _begin(self, session: Session) -> None:
+    def _begin(self, session: ExchangeInitiator) -> None:
         if not session.ended:
             self._data.settle()
             session.begin()
 
-    def _finished(self, session: Session, report: Report) -> None:
+    def _finished(self, session: ExchangeInitiator, report: Report) -> None:
         _, done = self._sessions.pop(session.number)
         counts = self._counts
         counts["complete" if report.complete else "incomplete"] += 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from quorate.consistency.merkle.ports import Data
+from quorate.consistency.merkle.ports import Replica
 from quorate.core.clock import Scheduler
 
 HASHED_MAX_PAGES = 1024
@@ -19,7 +19,7 @@ SETTLING_MAX_TURNS = 200
 class TreeHasher:
     """Hashes the trees of `data` in slices, for as long as `is_running()`."""
 
-    def __init__(self, data: Data, scheduler: Scheduler, is_running: Callable[[], bool]) -> None:
+    def __init__(self, data: Replica, scheduler: Scheduler, is_running: Callable[[], bool]) -> None:
         self._data, self._scheduler, self._is_running = data, scheduler, is_running
 
     def then(self, stores: Iterable[str], done: Callable[[], None]) -> None:

@@ -95,7 +95,7 @@ class _Flight:
         self.timer: Timer | None = None
 
 
-class Session:
+class ExchangeInitiator:
     """Runs the steps of one exchange with one peer."""
 
     def __init__(
@@ -110,7 +110,7 @@ class Session:
         scheduler: Scheduler,
         pacer: Pacer,
         send: Send,
-        finished: Callable[[Session, Report], None],
+        finished: Callable[[ExchangeInitiator, Report], None],
     ) -> None:
         self.number, self.peer = number, peer
         self._whole = whole

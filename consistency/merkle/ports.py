@@ -22,7 +22,7 @@ class BucketRows(list[tuple[str, int]]):
     """How much was read from the disk to list them."""
 
 
-class Absorbed(NamedTuple):
+class AbsorbResult(NamedTuple):
     """The result of `absorb`, reported once it is durable."""
 
     changed: int = 0
@@ -34,7 +34,7 @@ class Absorbed(NamedTuple):
     """The reason why nothing was stored, or None on success."""
 
 
-class Data(Protocol):
+class Replica(Protocol):
     """A store replica as an exchange sees it."""
 
     @property
@@ -84,7 +84,7 @@ class Data(Protocol):
         """
         ...
 
-    def absorb(self, entries: list[list[Any]], done: Callable[[Absorbed], None]) -> None:
+    def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Merge `[store, key, state]` entries now, and call `done` once they are synced.
 
         The state `["gone", cut]` removes the updates up to `cut`. A malformed entry raises
@@ -93,7 +93,7 @@ class Data(Protocol):
         ...
 
     def absorb_part(
-        self, entry: list[Any], size_bytes: int, done: Callable[[Absorbed], None]
+        self, entry: list[Any], size_bytes: int, done: Callable[[AbsorbResult], None]
     ) -> None:
         """Accept a non-final part. It may be buffered, so `done` does not imply a sync."""
         ...

@@ -16,7 +16,7 @@ from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.chunks import seen_here
 from quorate.consistency.merkle.hashing import TreeHasher
 from quorate.consistency.merkle.initiator import ExchangeConfig
-from quorate.consistency.merkle.ports import START, Absorbed, Data, Message
+from quorate.consistency.merkle.ports import START, AbsorbResult, Message, Replica
 from quorate.consistency.merkle.steps import (
     LISTED_BUCKETS_MAX,
     LOWER_LEVEL,
@@ -45,7 +45,7 @@ Reply = Callable[[dict[str, Any]], None]
 class ExchangeResponder:
     """Answers the exchange requests of all peers."""
 
-    def __init__(self, data: Data, settings: ExchangeConfig, hashing: TreeHasher) -> None:
+    def __init__(self, data: Replica, settings: ExchangeConfig, hashing: TreeHasher) -> None:
         self._data = data
         self._hashing = hashing
         self._view = Round(data, (), part_bytes=settings.part_bytes)
@@ -204,7 +204,7 @@ class ExchangeResponder:
             reply({"busy": True})
             return
 
-        def absorbed(result: Absorbed) -> None:
+        def absorbed(result: AbsorbResult) -> None:
             self._waiting[peer] -= 1
             gone = [key for _, key in result.gone]
             body: dict[str, Any] = {"gone": gone, "cut": dict(result.cut) if gone else {}}

@@ -4,9 +4,9 @@ A step builds one bounded request and turns the response into further steps. Con
 safe, because a later state always contains the state that existed at the start.
 
     RootsStep -> NodesStep -> ListStep (both have data) -> SendStep (what the peer lacks)
-              -> PullStep (this host has none)          -> GoneStep (what was collected here)
+              -> PullStep (this host has none)          -> CollectedStep (what was collected here)
               -> SendStep (the peer has none)
-    For a large state: TakeStep, then SendStep -> SeenStep -> GiveStep.
+    For a large state: FetchStep, then SendStep -> ContextStep -> UploadStep.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from quorate.consistency.merkle.ports import Data, Message
+from quorate.consistency.merkle.ports import Message, Replica
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.core import codec
 
@@ -37,7 +37,7 @@ _NOTHING = BucketTree()
 class Round:
     """The data, scope and counters that all steps of one exchange share."""
 
-    data: Data
+    data: Replica
     partitions: tuple[int, ...]
     part_bytes: int
     """A larger state is transferred in parts of about this size."""
@@ -87,7 +87,7 @@ class Step(Protocol):
         ...
 
 
-def exported(data: Data, store: str, key: str) -> bytes | None:
+def exported(data: Replica, store: str, key: str) -> bytes | None:
     """The bytes of a key's state; None when there is no such key (any more)."""
     state = data.export(store, key)
     return None if state is None else codec.dumps(state)

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from quorate.consistency.merkle import messages
-from quorate.consistency.merkle.chunks import GiveStep, SeenStep, TakeStep, absorb, pushed
+from quorate.consistency.merkle.chunks import ContextStep, FetchStep, UploadStep, absorb, pushed
 from quorate.consistency.merkle.ports import Message
 from quorate.consistency.merkle.steps import (
     BUCKET_KEYS_MAX,
@@ -81,7 +81,7 @@ class ListStep:
         steps: list[Step] = []
         for key in long:
             back: list[Step] = [SendStep(self._store, keys=[key])] if key in wanted else []
-            steps.append(TakeStep(self._store, key, back))
+            steps.append(FetchStep(self._store, key, back))
         if upto < len(self._taken):
             steps.append(ListStep(self._store, self._taken[upto:], after=after))
 
@@ -127,7 +127,7 @@ class PullStep:
         long = messages.long_of(answer)
         if next_one < self._first or (next_one < BUCKETS and not (entries or long)):
             raise Malformed("an exchange response makes no progress")
-        steps: list[Step] = [TakeStep(self._store, key, []) for key in long]
+        steps: list[Step] = [FetchStep(self._store, key, []) for key in long]
         if next_one < BUCKETS:
             steps.append(PullStep(self._store, self._partitions, next_one, after))
         absorb(whole, self._store, entries, steps, lambda: then(steps), stop)
@@ -196,8 +196,8 @@ class SendStep:
 
     def _in_parts(self, whole: Round, key: str) -> Step:
         if whole.other_cuts:
-            return SeenStep(self._store, key, self._rest())
-        return GiveStep(self._store, key, None, self._rest())
+            return ContextStep(self._store, key, self._rest())
+        return UploadStep(self._store, key, None, self._rest())
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         pushed(whole, self._store, self._count, answer, [], then, stop)

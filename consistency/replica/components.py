@@ -17,7 +17,7 @@ from quorate.consistency.replica.definitions import (
     ReplicaConfig,
 )
 from quorate.consistency.replica.exchange_states import ExchangeStates
-from quorate.consistency.replica.flusher import Done, Flusher, Mark
+from quorate.consistency.replica.flusher import Done, FlushCheckpoint, Flusher
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.identity import ActorSelector, Identity
@@ -42,7 +42,7 @@ from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.state_store import StateStore
 
 
-class ReplicaParts:
+class ReplicaComponents:
     """One host's log, states and streams. See `StoreReplica`."""
 
     def __init__(
@@ -369,10 +369,10 @@ class ReplicaParts:
         applied = self.knowledge.applied
         return {actor: applied[actor] for actor in self.identity.own if actor in applied}
 
-    def _snapshot(self) -> Mark:
-        return Mark(self.log.synced, 0, dict(self.knowledge.applied), {}, {})
+    def _snapshot(self) -> FlushCheckpoint:
+        return FlushCheckpoint(self.log.synced, 0, dict(self.knowledge.applied), {}, {})
 
-    def _complete(self, mark: Mark) -> None:
+    def _complete(self, mark: FlushCheckpoint) -> None:
         mark.head = self.vouching.head
         self.vouching.save()
         mark.collected = self.merger.collected

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, cast
 
-from quorate.consistency.merkle.ports import Absorbed
+from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.definitions import ReplicaConfig, check_key, check_store_name
 from quorate.consistency.replica.flusher import Flusher
@@ -70,11 +70,11 @@ class ExchangeStates:
             self._done.pop(0)[1]()
 
     def absorb_part(
-        self, entry: list[Any], size_bytes: int, done: Callable[[Absorbed], None]
+        self, entry: list[Any], size_bytes: int, done: Callable[[AbsorbResult], None]
     ) -> None:
         """Buffer a part of a large state until the next `absorb` of its key."""
         if self._staging.keep(entry, size_bytes, self.now()):
-            self.scheduler.call_soon(lambda: done(Absorbed()))
+            self.scheduler.call_soon(lambda: done(AbsorbResult()))
         else:
             self.absorb([entry], done)
 
@@ -90,7 +90,7 @@ class ExchangeStates:
     def join_old_parts(self) -> None:
         self.join_parts(self._staging.take_old(self.now()))
 
-    def absorb(self, entries: list[list[Any]], done: Callable[[Absorbed], None]) -> None:
+    def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Validate and merge states, and quarantine unreadable ones. Raises `UsageError`."""
         parts = [part for entry in entries for part in self._staging.take(*entry[:2])]
         entries, has_parts = [*parts, *entries], bool(parts)
@@ -116,7 +116,7 @@ class ExchangeStates:
             self.hlc.observe(stamp_max)
         except ClockAhead as error:
             text = str(error)
-            self.scheduler.call_soon(lambda: done(Absorbed(0, [], {}, text)))
+            self.scheduler.call_soon(lambda: done(AbsorbResult(0, [], {}, text)))
             return
         group, changed = self.log.group, 0
         gone: list[tuple[str, str]] = []
@@ -134,7 +134,7 @@ class ExchangeStates:
             if isinstance(state, dict) and self._can_adopt(state):
                 # so that a host with a stale copy cannot resurrect the key
                 self.merger.adopt(state)
-        result = Absorbed(changed, gone, self._cut_of(gone), None)
+        result = AbsorbResult(changed, gone, self._cut_of(gone), None)
         if logged:
             for together in [[one] for one in logged] if has_parts else [logged]:
                 self.log.append(batches.encode_states(together))

@@ -27,7 +27,7 @@ Done = Callable[[Exception | None], object]
 
 
 @dataclass(slots=True)
-class Mark:
+class FlushCheckpoint:
     """A checkpoint: the updates that the states on disk are known to contain."""
 
     group: int
@@ -51,7 +51,7 @@ class Mark:
         )
 
     @classmethod
-    def decode(cls, body: bytes) -> Mark:
+    def decode(cls, body: bytes) -> FlushCheckpoint:
         group, head, applied, collected, actors, ring = codec.loads(body)
         known = Ring.from_plain(ring) if ring else None
         return cls(group, head, applied, collected, actors, known)
@@ -69,8 +69,8 @@ class Flusher:
     scheduler: Scheduler
     config: ReplicaConfig
     _: KW_ONLY
-    snapshot: Callable[[], Mark]
-    complete: Callable[[Mark], None]
+    snapshot: Callable[[], FlushCheckpoint]
+    complete: Callable[[FlushCheckpoint], None]
     on_flushed: Callable[[int], None]
     on_fatal: Callable[[Exception], None]
 
@@ -116,7 +116,7 @@ class Flusher:
             held.begin_flush()
         self._slice(mark)
 
-    def _slice(self, mark: Mark) -> None:
+    def _slice(self, mark: FlushCheckpoint) -> None:
         if self._stopped:
             return
         left = self.config.flush_slice_keys
@@ -135,14 +135,14 @@ class Flusher:
         backlog = self.key_states.unsettled_keys
         return bool(self._callbacks) or self._again or backlog >= self.config.flush_keys
 
-    def write(self, mark: Mark) -> None:
+    def write(self, mark: FlushCheckpoint) -> None:
         """Write the last records of a flush: the Merkle pages and the mark."""
         for held in self.key_states.stores.values():
             held.save_pages()
         self.complete(mark)
         self.key_states.disk.put(META, MARK, mark.encode())
 
-    def _on_committed(self, mark: Mark, error: Exception | None) -> None:
+    def _on_committed(self, mark: FlushCheckpoint, error: Exception | None) -> None:
         if self._stopped:
             return
         self._running = False

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.consistency.replica.conflict_feed import KNOWN, ROW, ConflictFeed, conflict_of
 from quorate.consistency.replica.definitions import Conflict
-from quorate.consistency.replica.flusher import MARK, Mark
+from quorate.consistency.replica.flusher import MARK, FlushCheckpoint
 from quorate.consistency.replica.key_states import CONFLICTS, KEYS, META, KeyStates, StoreStates
 from quorate.consistency.replica.states import (
     BESIDE_LOGS,
@@ -46,7 +46,7 @@ class CopiedStates:
         }
         """Store numbers by name."""
         mark = engine.get(META, MARK)
-        known = Mark(0, 0, {}, {}, {}) if mark is None else Mark.decode(mark)
+        known = FlushCheckpoint(0, 0, {}, {}, {}) if mark is None else FlushCheckpoint.decode(mark)
         self.applied, self.actors = known.applied, known.actors
 
     def states(self, store: str, partition: int, start: bytes = b"") -> Piece:
@@ -151,7 +151,7 @@ class NewStates:
     def finish(self, applied: Vector, actors: dict[int, str], ring: Ring | None) -> None:
         """Write the final mark and flush. Each update up to `applied` is either present or lost."""
         self._save_pages()
-        mark = Mark(0, 0, applied, {}, actors, ring)
+        mark = FlushCheckpoint(0, 0, applied, {}, actors, ring)
         self._disk.put(META, MARK, mark.encode())
         self._disk.flush_blocking()
 

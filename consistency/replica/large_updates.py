@@ -20,7 +20,7 @@ from quorate.core.codec import Malformed
 
 
 @dataclass(slots=True)
-class _Held:
+class _PartialUpdate:
     upto: int
     bodies: list[bytes] = field(default_factory=list[bytes])
     size_bytes: int = 0
@@ -31,7 +31,7 @@ class UpdateAssembler:
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
-        self._held: dict[int, _Held] = {}
+        self._held: dict[int, _PartialUpdate] = {}
 
     def vector(self) -> Vector:
         """Return the last buffered sequence number of each actor."""
@@ -53,7 +53,7 @@ class UpdateAssembler:
         whole = batch.updates[0][batches.SECOND] if len(batch.updates) == 1 else None
         if type(whole) is not int or whole <= batch.upto:
             return False
-        held = self._held.setdefault(batch.actor, _Held(batch.upto))
+        held = self._held.setdefault(batch.actor, _PartialUpdate(batch.upto))
         if held.size_bytes + len(body) > self._bytes_max:
             return False
         held.upto = batch.upto
@@ -78,7 +78,7 @@ Entries = list[list[Any]]
 
 
 @dataclass(slots=True)
-class _Staged:
+class _PartialState:
     at: float
     size_bytes: int = 0
     entries: Entries = field(default_factory=list[list[Any]])
@@ -89,13 +89,13 @@ class StateAssembler:
 
     def __init__(self, bytes_max: int, silence_s: float) -> None:
         self._bytes_max, self._silence_s = bytes_max, silence_s
-        self._staged: dict[tuple[str, str], _Staged] = {}
+        self._staged: dict[tuple[str, str], _PartialState] = {}
 
     def keep(self, entry: list[Any], size_bytes: int, now: float) -> bool:
         """Buffer a part that is not the last. Return False if there is no room."""
         if size_bytes + sum(one.size_bytes for one in self._staged.values()) > self._bytes_max:
             return False
-        staged = self._staged.setdefault((entry[0], entry[1]), _Staged(now))
+        staged = self._staged.setdefault((entry[0], entry[1]), _PartialState(now))
         staged.at = now
         staged.size_bytes += size_bytes
         staged.entries.append(entry)

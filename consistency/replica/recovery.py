@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.consistency.replica import batches
-from quorate.consistency.replica.flusher import MARK, Mark
+from quorate.consistency.replica.flusher import MARK, FlushCheckpoint
 from quorate.consistency.replica.identity import Identity
 from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.replica.merge import StateMerger
@@ -19,10 +19,10 @@ from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 
 
-class Recovered(NamedTuple):
+class RecoveredState(NamedTuple):
     """The last flush's mark, and the last sequence numbers assigned (`head`) and `logged`."""
 
-    mark: Mark
+    mark: FlushCheckpoint
     head: int
     logged: int
 
@@ -42,11 +42,11 @@ class Recovery:
         self._own = set(self.identity.own)
         self._actor = self.identity.actor
 
-    def run(self, host_id: str) -> Recovered:
+    def run(self, host_id: str) -> RecoveredState:
         """Load the mark and replay the log. Raises `CorruptStorage`."""
         knowledge, merger, log = self.knowledge, self.merger, self.log
         body = self.key_states.disk.get(META, MARK)
-        mark = Mark(0, 0, {}, {}, {}) if body is None else Mark.decode(body)
+        mark = FlushCheckpoint(0, 0, {}, {}, {}) if body is None else FlushCheckpoint.decode(body)
         knowledge.seen.update(mark.applied)
         knowledge.actors.update(mark.actors)
         merger.collected = mark.collected
@@ -63,7 +63,7 @@ class Recovery:
             knowledge.actors[actor] = host_id
         logged = knowledge.seen.get(self._actor, 0)
         head = max(mark.head, logged) if self._actor in mark.actors else logged
-        return Recovered(mark, head, logged)
+        return RecoveredState(mark, head, logged)
 
     def _replay(self, position: int, body: bytes, flushed_group: int) -> None:
         group = position >> PLACE_BITS

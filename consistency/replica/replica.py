@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from quorate.consistency.crdt import Crdt
-from quorate.consistency.merkle.ports import Absorbed, BucketRows, Place
+from quorate.consistency.merkle.ports import AbsorbResult, BucketRows, Place
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica import large_updates
-from quorate.consistency.replica.components import ReplicaParts
+from quorate.consistency.replica.components import ReplicaComponents
 from quorate.consistency.replica.definitions import (
     Conflict,
     StoreDef,
@@ -36,7 +36,7 @@ LEAVING = "this host is leaving and has handed its keys over: ask another host; 
 __all__ = ["LOG_TABLES", "STATE_TABLES", "StoreReplica", "Update"]
 
 
-class StoreReplica(ReplicaParts):
+class StoreReplica(ReplicaComponents):
     """One host's replica of all stores.
 
     `log` and `state` must have the tables `LOG_TABLES` and `STATE_TABLES`, and the caller closes
@@ -348,7 +348,7 @@ class StoreReplica(ReplicaParts):
         self.writer.leaving = Unavailable(LEAVING) if refuse else None
 
     def settle(self, keys_max: int | None = None) -> bool:
-        """Bring the Merkle trees up to date; see `merkle.ports.Data`."""
+        """Bring the Merkle trees up to date; see `merkle.ports.Replica`."""
         return self.key_states.settle(keys_max)
 
     def tree(self, store: str) -> BucketTree:
@@ -380,18 +380,18 @@ class StoreReplica(ReplicaParts):
     def part(
         self, store: str, key: str, bytes_max: int, after: Place, seen: Any | None
     ) -> tuple[Any, Place | None] | None:
-        """A part of a long state, see `merkle.ports.Data`. Raises `Malformed`."""
+        """A part of a long state, see `merkle.ports.Replica`. Raises `Malformed`."""
         state = self.key_states.store(store).load(key)
         return None if state is None else large_updates.part_of(state, bytes_max, after, seen)
 
-    def absorb(self, entries: list[list[Any]], done: Callable[[Absorbed], None]) -> None:
-        """Join states from an exchange; see `merkle.ports.Data`."""
+    def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
+        """Join states from an exchange; see `merkle.ports.Replica`."""
         self.exchange.absorb(entries, done)
 
     def absorb_part(
-        self, entry: list[Any], size_bytes: int, done: Callable[[Absorbed], None]
+        self, entry: list[Any], size_bytes: int, done: Callable[[AbsorbResult], None]
     ) -> None:
-        """A part of a long state from an exchange; see `merkle.ports.Data`."""
+        """A part of a long state from an exchange; see `merkle.ports.Replica`."""
         self.exchange.absorb_part(entry, size_bytes, done)
 
     def barrier(self, done: Callable[[], None]) -> None:

@@ -10,7 +10,7 @@ from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.ports import Send
 from quorate.consistency.ring.placement import Placement
-from quorate.consistency.ring.ports import Movable
+from quorate.consistency.ring.ports import RebalancePort
 from quorate.core.clock import Clock, Scheduler
 
 REPLICAS_DEFAULT = 3
@@ -63,7 +63,7 @@ class RingContext:
     """The host's dependencies, ring and connectivity, as the mover's components see them."""
 
     host_id: str
-    data: Movable
+    data: RebalancePort
     exchange: Exchange
     send: Send
     clock: Clock

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol, cast
 
-from quorate.consistency.merkle.ports import Data
+from quorate.consistency.merkle.ports import Replica
 from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import UsageError
 
 
-class Movable(Data, Protocol):
+class RebalancePort(Replica, Protocol):
     """A store replica as the mover sees it."""
 
     @property

@@ -17,7 +17,7 @@ from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
 from quorate.consistency.ring import missing_shards
 from quorate.consistency.ring.context import RebalancerConfig, RebalancerHooks, RingContext
 from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
-from quorate.consistency.ring.ports import HostReport, Movable
+from quorate.consistency.ring.ports import HostReport, RebalancePort
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
@@ -35,7 +35,7 @@ class Rebalancer:
         self,
         *,
         host_id: str,
-        data: Movable,
+        data: RebalancePort,
         exchange: Exchange,
         send: Send,
         clock: Clock,

@@ -21,14 +21,14 @@ from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import LostKeys
 from quorate.consistency.store.owner_timeouts import OwnerTimeouts
-from quorate.consistency.store.shadowed_values import HiddenValues
-from quorate.consistency.store.waits import DurableQueue, HeldQueue, MakeFuture, Notifier
+from quorate.consistency.store.shadowed_values import ShadowedValues
+from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
-from quorate.core.group.failure_rules import Ending, ending_error
+from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
-from quorate.core.prefix_index import Prefixes
+from quorate.core.prefix_index import PrefixIndex
 
 VOLATILE_TURN_UPDATES = 64
 
@@ -89,11 +89,11 @@ class StoreContext(ReplicaHooks):
         loop = group.own_loop
         kv = KV(group, NAMESPACE)
         self.strong = StrongPlane(group, self._new_stamp)
-        self.hidden = HiddenValues(self)
+        self.hidden = ShadowedValues(self)
         self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
         self.durable = DurableQueue(context.make_future, group.deadlines)
-        self.held = HeldQueue(loop.create_future, group.deadlines)
+        self.held = ReplicationWaitQueue(loop.create_future, group.deadlines)
         self.notification = Notifier(loop.create_future, group.clock, group.deadlines)
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
@@ -121,7 +121,7 @@ class StoreContext(ReplicaHooks):
         """This host has every strong write that was acknowledged before this monotonic time."""
         self._volatile_updates = 0
         self.volatile: asyncio.Future[None] | None = None
-        self._listeners: dict[str, Prefixes[Listener]] = {}
+        self._listeners: dict[str, PrefixIndex[Listener]] = {}
         self.conflict_listeners: dict[str, Callable[[Conflict], None]] = {}
         """By store."""
         self.sync_needed: Callable[[str], None] = _nobody
@@ -194,7 +194,7 @@ class StoreContext(ReplicaHooks):
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         if self.group.is_removed():  # no member would receive its updates
-            raise ending_error(Ending.REMOVED_UNSENT)
+            raise ending_error(Failure.REMOVED_UNSENT)
 
     async def wait_for_ack(self, until: float) -> None:
         """Wait for a peer's acknowledgement, any other notification, or the deadline."""
@@ -359,7 +359,7 @@ class StoreContext(ReplicaHooks):
 
     def listen(self, store: str, prefix: str, listener: Listener) -> Callable[[], None]:
         """Call `listener(store, key)` on changes under `prefix`. Return how to unsubscribe."""
-        listeners = self._listeners.setdefault(store, Prefixes())
+        listeners = self._listeners.setdefault(store, PrefixIndex())
         this = partial(listener)  # a distinct object, so that one listener can register twice
         listeners.add(prefix, this)
         return lambda: listeners.remove(prefix, this)

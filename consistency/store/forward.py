@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, cast
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
-from quorate.consistency.merkle.ports import Absorbed
+from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.key_versions import KeyVersion, version_of
@@ -68,7 +68,7 @@ Answering = Callable[[str, list[Any]], Awaitable[Any]]
 """Maps (method, arguments) to a plain result, or raises `QuorateError`."""
 
 
-class Forward:
+class StoreRpc:
     """Sends requests to other hosts, and passes their requests to `answer`."""
 
     def __init__(self, plane: StoreContext, answer: Answering) -> None:
@@ -379,9 +379,9 @@ class Forward:
     async def _absorb(self, core: Keyspace, key: str, wire: Any, until: float) -> None:
         """Merge a fetched state and wait until it is on disk. Raises `NotCommitted` at `until`."""
         plane = self._plane
-        outcome: list[Absorbed] = []
+        outcome: list[AbsorbResult] = []
 
-        def absorbed(found: Absorbed) -> None:
+        def absorbed(found: AbsorbResult) -> None:
             outcome.append(found)
             plane.notification.notify()
 

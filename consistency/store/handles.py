@@ -44,7 +44,7 @@ class CrdtStore(Protocol):
     ) -> Any: ...
 
 
-class KeyPlace:
+class KeyLocation:
     """A key of a store."""
 
     def __init__(self, store: CrdtStore, key: str) -> None:
@@ -63,7 +63,7 @@ class KeyPlace:
         return f"{self.store.name}/{self.key}"
 
 
-class FieldPlace:
+class FieldLocation:
     """A field of a map, which may itself be a field."""
 
     def __init__(self, map_: CrdtLocation, field: str) -> None:
@@ -99,7 +99,7 @@ class Handle:
         if place is None:
             if store is None:
                 raise UsageError("a handle needs a store or a place")
-            place = KeyPlace(store, key)
+            place = KeyLocation(store, key)
         self.key = key
         self._place = place
 
@@ -464,7 +464,7 @@ class OrMap(Handle):
     def _field(self, field: str, handle: type[Any]) -> Any:
         if type(field) is not str or not field:
             raise UsageError(f"a map field must be a non-empty string, not {field!r}")
-        return handle(None, field, FieldPlace(self._place, field))
+        return handle(None, field, FieldLocation(self._place, field))
 
     def __getitem__(self, field: str) -> LwwRegister:
         """Return the field as a last-write-wins register: `await cart["title"].set("x")`."""

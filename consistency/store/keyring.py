@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from quorate.consistency.store.tokens import KEY_BYTES, Past, TokenMint, key_of_secret
+from quorate.consistency.store.tokens import KEY_BYTES, Past, TokenSigner, key_of_secret
 from quorate.core.errors import Refused, Unavailable
 from quorate.core.group.kv import KV
 
@@ -39,13 +39,13 @@ class Keyring:
         self._fresh_bytes = fresh_bytes
         self._stable = stable
         self._now = now
-        self._mint = None if secret is None else TokenMint(cluster, key_of_secret(secret))
+        self._mint = None if secret is None else TokenSigner(cluster, key_of_secret(secret))
 
     def is_ready(self) -> bool:
         if self._mint is None:
             key = self._peek()
             if isinstance(key, bytes) and len(key) == KEY_BYTES:
-                self._mint = TokenMint(self._cluster, key)
+                self._mint = TokenSigner(self._cluster, key)
         return self._mint is not None
 
     async def ready(self, timeout: float | None = None) -> None:
@@ -60,7 +60,7 @@ class Keyring:
             left_s = None if timeout is None else max(0.001, timeout - (self._now() - began))
             key = await self._kv.get(KEY_NAME, timeout=left_s)
         if isinstance(key, bytes) and len(key) == KEY_BYTES:
-            self._mint = TokenMint(self._cluster, key)
+            self._mint = TokenSigner(self._cluster, key)
 
     def token(self, past: Past) -> bytes:
         return self._ready_mint().make(past)
@@ -68,7 +68,7 @@ class Keyring:
     def read(self, token: bytes) -> Past:
         return self._ready_mint().read(token)
 
-    def _ready_mint(self) -> TokenMint:
+    def _ready_mint(self) -> TokenSigner:
         if not self.is_ready() or self._mint is None:
             raise Unavailable(
                 "this host has not fetched the cluster's session key yet: use `async with "

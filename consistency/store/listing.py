@@ -10,7 +10,7 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 
-from quorate.consistency.store.forward import KEYS, Forward
+from quorate.consistency.store.forward import KEYS, StoreRpc
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import Unavailable, UsageError
@@ -23,7 +23,7 @@ SETTLE_TIMEOUT_S = 0.5
 class Listing:
     """The keys of one store."""
 
-    def __init__(self, core: Keyspace, forward: Forward) -> None:
+    def __init__(self, core: Keyspace, forward: StoreRpc) -> None:
         self._core = core
         self._forward = forward
 

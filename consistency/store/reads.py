@@ -13,7 +13,7 @@ from functools import partial
 from typing import NamedTuple
 
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.forward import Forward
+from quorate.consistency.store.forward import StoreRpc
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.members import heads_of, probe, refuse_after_loss
@@ -50,7 +50,7 @@ class ReadResult(NamedTuple):
 class Reads:
     """The reads of one store on one host. `until`: the deadline in monotonic seconds."""
 
-    def __init__(self, core: Keyspace, forward: Forward) -> None:
+    def __init__(self, core: Keyspace, forward: StoreRpc) -> None:
         self._core = core
         self._forward = forward
         self._plane = core.plane

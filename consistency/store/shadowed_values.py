@@ -36,7 +36,7 @@ class Plane(Protocol):
     def on_conflict(self, conflict: Conflict) -> None: ...
 
 
-class HiddenValues:
+class ShadowedValues:
     """Writes to the conflict feeds of one host."""
 
     def __init__(self, plane: Plane) -> None:

@@ -18,7 +18,7 @@ from quorate.consistency.replica.definitions import (
 from quorate.consistency.store import forward as wire
 from quorate.consistency.store import levels
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.forward import Forward, past_of, wanted_of
+from quorate.consistency.store.forward import StoreRpc, past_of, wanted_of
 from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import ReadLevel
@@ -46,7 +46,7 @@ class HostStores:
 
     def __init__(self, plane: StoreContext) -> None:
         self.plane = plane
-        self.forward = Forward(plane, self.answer)
+        self.forward = StoreRpc(plane, self.answer)
         self._parts: dict[str, StoreComponents] = {}
         self._refused: dict[str, ConfigError] = {}
         self._asking: set[str] = set()
@@ -213,7 +213,7 @@ class HostStores:
         return self._parts[name]
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
-        """Return `Forward.versions` for a store given by name, or None for an unknown store."""
+        """Return `StoreRpc.versions` for a store given by name, or None for an unknown store."""
         parts = self._parts.get(name)
         if parts is None and self.plane.catalog.peek(name) is None:
             return None

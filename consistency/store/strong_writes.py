@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.store.forward import NO_PAST, Forward
+from quorate.consistency.store.forward import NO_PAST, StoreRpc
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.views import NOTHING, REGISTER, View
 from quorate.consistency.strong_plane import StrongRecord, StrongWrite
@@ -22,7 +22,7 @@ CHECK_RATIO: Final = 0.25
 class StrongWrites:
     """The strong writes of one store on one host. Each call ends by `wanted.until`."""
 
-    def __init__(self, core: Keyspace, forward: Forward) -> None:
+    def __init__(self, core: Keyspace, forward: StoreRpc) -> None:
         self._core = core
         self._forward = forward
         self._plane = core.plane

@@ -46,7 +46,7 @@ def key_of_secret(secret: str) -> bytes:
     return blake2b(secret.encode(), digest_size=KEY_BYTES, person=b"quorate-session").digest()
 
 
-class TokenMint:
+class TokenSigner:
     """Signs and verifies the tokens of one cluster."""
 
     __slots__ = ("_head", "_key", "_made")

@@ -93,20 +93,20 @@ class DurableQueue:
         return {"waiting": len(self._queue), "late_total": self._late}
 
 
-class _Holding(NamedTuple):
+class _ReplicationWaiter(NamedTuple):
     seq: int
     enough: Callable[[], bool]
     future: asyncio.Future[bool]
     until: float
 
 
-class HeldQueue:
+class ReplicationWaitQueue:
     """Calls that wait for this host's updates to reach other hosts' disks."""
 
     def __init__(self, make_future: MakeFuture, deadlines: Deadlines) -> None:
         self._make_future = make_future
         self._deadlines = deadlines
-        self._queue: deque[_Holding] = deque()
+        self._queue: deque[_ReplicationWaiter] = deque()
         deadlines.watch(self)
 
     def wait(self, seq: int, enough: Callable[[], bool], until: float) -> asyncio.Future[bool]:
@@ -117,12 +117,12 @@ class HeldQueue:
         future = self._make_future()
         if not self._queue:
             self._deadlines.wake()
-        self._queue.append(_Holding(seq, enough, future, until))
+        self._queue.append(_ReplicationWaiter(seq, enough, future, until))
         return future
 
     def on_held(self, upto: int) -> None:
         queue = self._queue
-        unfinished: list[_Holding] = []
+        unfinished: list[_ReplicationWaiter] = []
         while queue and queue[0].seq <= upto:
             waiting = queue.popleft()
             if waiting.future.done():

@@ -18,7 +18,7 @@ from typing import Any, Final
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.forward import Forward, unpacked
+from quorate.consistency.store.forward import StoreRpc, unpacked
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.options import refuse_local_options
@@ -174,7 +174,7 @@ STRONG_SHARE_RATIO = 0.7
 class Writes:
     """The updates of one store on one host."""
 
-    def __init__(self, core: Keyspace, forward: Forward, requests: RequestIds) -> None:
+    def __init__(self, core: Keyspace, forward: StoreRpc, requests: RequestIds) -> None:
         self._core = core
         self._requests, self._request = requests, requests.request
         self._forward = forward

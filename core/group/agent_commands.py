@@ -29,7 +29,7 @@ _WHY_FENCED: Final = {
 WRITE_OVERHEAD_BYTES: Final = 24
 
 
-class Committed(NamedTuple):
+class CommitResult(NamedTuple):
     """The log position of a commit, and the result of each of its writes."""
 
     term: int
@@ -160,7 +160,7 @@ class Bindings:
         *,
         timeout: float | None = None,
         uploads: Sequence[bytes] = (),
-    ) -> Committed:
+    ) -> CommitResult:
         """Apply `writes` and `marks` atomically, at one revision.
 
         `uploads` are the references to new large values among the writes.
@@ -182,7 +182,7 @@ class Bindings:
         if answer[0] == results.FAILED:
             _raise_refusal(name, epoch, answer)
         written = list(zip(answer[1::2], answer[2::2], strict=True))
-        return Committed(term, index, answer[0], written)
+        return CommitResult(term, index, answer[0], written)
 
     # --- owners, links and monitors ---------------------------------------------------------------
 

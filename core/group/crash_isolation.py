@@ -27,7 +27,7 @@ def apart_s(crashes: int) -> float:
     return min(APART_MAX_S, APART_FIRST_S * APART_GROWTH_RATIO ** min(max(crashes - 1, 0), 10))
 
 
-class Suspects:
+class CrashIsolation:
     """The running work of one process that was present at an earlier crash."""
 
     def __init__(self) -> None:

@@ -4,7 +4,7 @@
 machine's failure codes are in `results.FAILURES`. Tests check that every enum value has a row.
 
 Unanswered commands are resent under the same (session, sequence), so several copies of a command
-can be in flight. A refusal, and `Row.certain`, applies to one copy only. The whole call is
+can be in flight. A refusal, and `Rule.certain`, applies to one copy only. The whole call is
 `not_applied` only when no copy has an unknown outcome.
 """
 
@@ -33,7 +33,7 @@ from quorate.core.errors import (
 )
 
 
-class Retry(Enum):
+class Resend(Enum):
     """What the proposer does with a command after a copy was refused."""
 
     AT_ONCE = "resend immediately to the current leader"
@@ -43,40 +43,40 @@ class Retry(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class Rule:
     """The handling of one kind of refusal."""
 
     error: type[QuorateError]
     certain: bool
     """This copy of the command is certainly not applied, now or later."""
-    retry: Retry
+    retry: Resend
     text: str
 
 
-REFUSALS: Mapping[str, Row] = {
-    "NO_LEADER": Row(NoLeader, True, Retry.ON_LEADER, "no leader is known"),
-    "NOT_LEADER": Row(
-        NotLeader, True, Retry.LATER, "the host that received the request is not the leader"
+REFUSALS: Mapping[str, Rule] = {
+    "NO_LEADER": Rule(NoLeader, True, Resend.ON_LEADER, "no leader is known"),
+    "NOT_LEADER": Rule(
+        NotLeader, True, Resend.LATER, "the host that received the request is not the leader"
     ),
-    "QUEUE_FULL": Row(Overloaded, True, Retry.LATER, "the leader's command queue is full"),
-    "TOO_LARGE": Row(LimitExceeded, True, Retry.NEVER, "the command is over the leader's limit"),
-    "STORAGE_FULL": Row(
+    "QUEUE_FULL": Rule(Overloaded, True, Resend.LATER, "the leader's command queue is full"),
+    "TOO_LARGE": Rule(LimitExceeded, True, Resend.NEVER, "the command is over the leader's limit"),
+    "STORAGE_FULL": Rule(
         StorageFull,
         True,
-        Retry.NEVER,
+        Resend.NEVER,
         "the leader's disk is full; writes resume when space returns",
     ),
-    "TRANSFERRING": Row(NotLeader, True, Retry.LATER, "the leadership is being handed over"),
-    "REMOVED": Row(
-        RemovedFromCluster, True, Retry.NEVER, "this host is no longer a member of the cluster"
+    "TRANSFERRING": Rule(NotLeader, True, Resend.LATER, "the leadership is being handed over"),
+    "REMOVED": Rule(
+        RemovedFromCluster, True, Resend.NEVER, "this host is no longer a member of the cluster"
     ),
-    "STOPPED": Row(Stopped, True, Retry.NEVER, "the host is stopped or stopping"),
-    "DENIED": Row(NotCommitted, True, Retry.NEVER, "the leader denied the command"),
+    "STOPPED": Rule(Stopped, True, Resend.NEVER, "the host is stopped or stopping"),
+    "DENIED": Rule(NotCommitted, True, Resend.NEVER, "the leader denied the command"),
 }
 """By `raft.reject_reasons.Refusal` name."""
 
 
-class Ending(Enum):
+class Failure(Enum):
     """How a call ends on this host without an answer from the group."""
 
     TIMEOUT_UNSENT = "the deadline passed before the command left this host"
@@ -98,25 +98,25 @@ class Ending(Enum):
     FAILED_SENT = "the host took itself out of service while the command was in flight"
 
 
-ENDINGS: Mapping[Ending, type[QuorateError]] = {
-    Ending.TIMEOUT_UNSENT: Timeout,
-    Ending.TIMEOUT_SENT: OutcomeUnknown,
-    Ending.TIMEOUT_READ: Timeout,
-    Ending.NO_LEADER: NoLeader,
-    Ending.NO_QUORUM: NoQuorum,
-    Ending.STORAGE_FULL: StorageFull,
-    Ending.QUEUE_FULL: Overloaded,
-    Ending.STOP_UNSENT: Stopped,
-    Ending.STOP_SENT: OutcomeUnknown,
-    Ending.REMOVED_UNSENT: RemovedFromCluster,
-    Ending.REMOVED_SENT: OutcomeUnknown,
-    Ending.SESSION_LOST_SENT: SessionExpired,
-    Ending.FAILED_UNSENT: Stopped,
-    Ending.FAILED_SENT: OutcomeUnknown,
+ENDINGS: Mapping[Failure, type[QuorateError]] = {
+    Failure.TIMEOUT_UNSENT: Timeout,
+    Failure.TIMEOUT_SENT: OutcomeUnknown,
+    Failure.TIMEOUT_READ: Timeout,
+    Failure.NO_LEADER: NoLeader,
+    Failure.NO_QUORUM: NoQuorum,
+    Failure.STORAGE_FULL: StorageFull,
+    Failure.QUEUE_FULL: Overloaded,
+    Failure.STOP_UNSENT: Stopped,
+    Failure.STOP_SENT: OutcomeUnknown,
+    Failure.REMOVED_UNSENT: RemovedFromCluster,
+    Failure.REMOVED_SENT: OutcomeUnknown,
+    Failure.SESSION_LOST_SENT: SessionExpired,
+    Failure.FAILED_UNSENT: Stopped,
+    Failure.FAILED_SENT: OutcomeUnknown,
 }
 
 
-def row_of(refusal: Enum | str) -> Row:
+def row_of(refusal: Enum | str) -> Rule:
     """Return the row for a driver refusal. Raises `InvariantBroken` if there is none."""
     name = refusal if isinstance(refusal, str) else refusal.name
     row = REFUSALS.get(name)
@@ -132,7 +132,7 @@ def refusal_error(refusal: Enum | str, *, leader: str | None = None) -> QuorateE
 
 
 def ending_error(
-    ending: Ending, *, leader: str | None = None, what: str = "", detail: str = ""
+    ending: Failure, *, leader: str | None = None, what: str = "", detail: str = ""
 ) -> QuorateError:
     """Return the error for a call that ended on this host."""
     text = _join(what, ending.value)

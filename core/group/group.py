@@ -25,17 +25,17 @@ from quorate.core.errors import (
 )
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.failure_rules import Ending
+from quorate.core.group.failure_rules import Failure
 from quorate.core.group.history_reader import SharedHistory
 from quorate.core.group.idempotency import HostIdempotentProposer
 from quorate.core.group.large_values import HostLargeValues
-from quorate.core.group.loop_guard import OwnLoop, fail_soon
+from quorate.core.group.loop_guard import LoopGuard, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
 from quorate.core.group.remote_results import RemoteResults
-from quorate.core.group.rpc import HEDGE, Requests, Send
+from quorate.core.group.rpc import HEDGE, PeerRpc, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.transport import KEEPALIVE, check_timeout
@@ -77,7 +77,7 @@ class Group:
         clock: Clock,
         scheduler: Scheduler,
         rng: random.Random,
-        own_loop: OwnLoop,
+        own_loop: LoopGuard,
         limits: ProposerLimits | None = None,
         timeout_s: float = 5.0,
         is_removed: Callable[[], bool] = lambda: False,
@@ -111,7 +111,7 @@ class Group:
         self._voters = voters
         self.time = ClusterTime(clock, lambda: machine.time)
         self.timers = ClusterTimers(self.time, scheduler)
-        self.suspects = Suspects()
+        self.suspects = CrashIsolation()
         self.error_log = PersistentErrors(clock.monotonic, lambda: self.leader is not None)
         """Where the background loops of this host report the errors that they retry."""
         self.deadlines = Deadlines(clock, scheduler)
@@ -142,7 +142,7 @@ class Group:
             leader_wait_s=limits.leader_wait_s,
         )
         self.reads.is_removed = self.submitter.proposer.is_removed = is_removed
-        self.requests = Requests(
+        self.requests = PeerRpc(
             host_id=host_id,
             send=send,
             clock=clock,
@@ -249,7 +249,7 @@ class Group:
             self.requests.notify(self.rng.choice(others), HEDGE, [leader, leases])
 
     async def wait_granted(
-        self, place: wait_queue.ClaimId, lease: wait_queue.Losable | None
+        self, place: wait_queue.ClaimId, lease: wait_queue.ClaimLease | None
     ) -> int | None:
         """See `lines.wait_granted`."""
         return await wait_queue.wait_granted(self, place, lease)
@@ -385,14 +385,14 @@ class Group:
         """Go out of service: fail all waiting calls, and raise `error` from every later call."""
         if self.broken is None:
             self.broken = error
-            self._end(error, Ending.FAILED_UNSENT)
+            self._end(error, Failure.FAILED_UNSENT)
 
     def stop(self) -> None:
         """Fail all waiting calls, with a definite outcome where it is known. Safe to call twice."""
         if not self.stopped:
-            self._end(None, Ending.STOP_UNSENT)
+            self._end(None, Failure.STOP_UNSENT)
 
-    def _end(self, cause: QuorateError | None, ending: Ending) -> None:
+    def _end(self, cause: QuorateError | None, ending: Failure) -> None:
         self.stopped = True
         self.submitter.stop(cause)
         self.reads.stop(ending)

@@ -68,7 +68,7 @@ class RequestTransport(ProposalTransport, Protocol):
     def new_id(self) -> int: ...
 
 
-class OnceGroup(RequestTransport, Protocol):
+class IdempotencyGroup(RequestTransport, Protocol):
     """The part of `Group` that this module uses."""
 
     submitter: Submitter
@@ -214,7 +214,7 @@ class IdempotentProposer:
 class HostIdempotentProposer(IdempotentProposer):
     """Proposes commands under request IDs on a member, and enables them in the group."""
 
-    def __init__(self, group: OnceGroup, versions: CommandVersions) -> None:
+    def __init__(self, group: IdempotencyGroup, versions: CommandVersions) -> None:
         super().__init__(group, self.forget)
         self._group = group
         self._versions = versions

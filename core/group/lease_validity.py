@@ -48,7 +48,7 @@ def margin_s(ttl_s: float) -> float:
 
 
 @dataclass(slots=True)
-class LeaseHold:
+class LeaseValidity:
     """One held lease. Times are seconds on the holder's monotonic clock."""
 
     lease: int

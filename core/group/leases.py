@@ -21,7 +21,7 @@ from quorate.core.errors import (
 from quorate.core.group.background_release import BackgroundReleases
 from quorate.core.group.freeze_detector import FreezeDetector
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.group.lease_validity import LeaseHold, lease_id
+from quorate.core.group.lease_validity import LeaseValidity, lease_id
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
@@ -55,7 +55,7 @@ class Lease:
         ```
     """
 
-    def __init__(self, leases: Leases, hold: LeaseHold) -> None:
+    def __init__(self, leases: Leases, hold: LeaseValidity) -> None:
         self._leases = leases
         self._hold = hold
         self._listeners: dict[Callable[[str], None], None] = {}
@@ -139,7 +139,7 @@ class Leases:
         self._session_ttl_s = session_ttl_s
         self._session: Lease | None = None
         self._granting: asyncio.Task[Lease] | None = None
-        self._held: dict[int, tuple[Lease, LeaseHold]] = {}
+        self._held: dict[int, tuple[Lease, LeaseValidity]] = {}
         self._times: list[tuple[float, int]] = []
         """A heap of (next check, lease). A time may be earlier than necessary."""
         self._stream: asyncio.Task[None] | None = None
@@ -239,7 +239,7 @@ class Leases:
         return lease in answer
 
     def _hold(self, lease: int, ttl_s: float, sent_at: float) -> Lease:
-        hold = LeaseHold(lease, ttl_s, confirmed_at=sent_at)
+        hold = LeaseValidity(lease, ttl_s, confirmed_at=sent_at)
         held = Lease(self, hold)
         self._held[lease] = (held, hold)
         heappush(self._times, (next_check_at(hold), lease))
@@ -383,10 +383,10 @@ class Leases:
                 timer.cancel()
                 self._freezes.expect()
 
-    def _due(self, now: float) -> list[LeaseHold]:
+    def _due(self, now: float) -> list[LeaseValidity]:
         """Drop the expired leases, and return those that are due for renewal now or soon."""
-        due: list[LeaseHold] = []
-        seen: list[LeaseHold] = []
+        due: list[LeaseValidity] = []
+        seen: list[LeaseValidity] = []
         times = self._times
         while times:
             at, lease = times[0]
@@ -408,7 +408,7 @@ class Leases:
             heappush(times, (next_check_at(hold), hold.lease))
         return due
 
-    def _ask(self, due: list[LeaseHold], now: float) -> None:
+    def _ask(self, due: list[LeaseValidity], now: float) -> None:
         leader = self._group.leader
         # A host that is behind cannot see a lock that it is granted, and would block the others.
         if leader is None or self._is_behind():
@@ -417,7 +417,7 @@ class Leases:
             some = due[start : start + LEASES_PER_MESSAGE_MAX]
             self._asking.spawn(self._renew_some(leader, some, now))
 
-    async def _renew_some(self, leader: str, holds: list[LeaseHold], sent_at: float) -> None:
+    async def _renew_some(self, leader: str, holds: list[LeaseValidity], sent_at: float) -> None:
         """Send one keepalive. After a failure, the renewal loop retries at short intervals."""
         timeout_s = max(0.01, min(hold.valid_until for hold in holds) - sent_at)
         self._counts["keepalives"] += 1
@@ -458,7 +458,7 @@ class Leases:
         }
 
 
-def next_check_at(hold: LeaseHold) -> float:
+def next_check_at(hold: LeaseValidity) -> float:
     """Return when the lease is next due for renewal, or is lost if that is earlier."""
     return min(hold.due_at, hold.valid_until)
 

@@ -20,7 +20,7 @@ TAKEN_WITHIN_S: Final = 5.0
 """How long a thread waits for the loop to run its call."""
 
 
-class OwnLoop:
+class LoopGuard:
     """The event loop of a host or client. `owner` names that object in error messages."""
 
     __slots__ = ("_loop", "_owner")

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from quorate.core.errors import LimitExceeded, QuorateError
-from quorate.core.group.failure_rules import Row
+from quorate.core.group.failure_rules import Rule
 
 COMMAND_OVERHEAD_BYTES = 24
 """A command's size in a batch apart from its arguments: sequence, operation and list headers."""
@@ -65,7 +65,7 @@ class Pending:
     sent_at: float = 0.0
     ahead_bytes: int = 0
     """The bytes in flight when it was sent, including its own."""
-    refused: Row | None = None
+    refused: Rule | None = None
     """Why the last copy was refused."""
 
     def on_deadline(self, now: float) -> None:

@@ -28,7 +28,7 @@ from typing import Any
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.backlog import WriteBacklog, flow_of
-from quorate.core.group.failure_rules import Ending, Retry, ending_error, refusal_error, row_of
+from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
     Batch,
@@ -74,7 +74,7 @@ class Proposer:
     quorum_reachable: bool = True
     storage_full: bool = False
     """This host's own disk is full."""
-    closed: Ending | None = None
+    closed: Failure | None = None
     """Once the proposer is closed, the ending of the commands that were not sent."""
     session: Session | None = None
     waiting: dict[Pending, None] = field(default_factory=dict[Pending, None])
@@ -189,7 +189,7 @@ class Proposer:
         self.abandon(pending)
         self.counters.ended_without_answer += 1
         if pending.copies > 0:
-            return ending_error(Ending.TIMEOUT_SENT, leader=self.leader, detail=self.why_slow())
+            return ending_error(Failure.TIMEOUT_SENT, leader=self.leader, detail=self.why_slow())
         if self.leader is None:
             return self._no_leader_error()
         if was_crowded_out:
@@ -202,7 +202,7 @@ class Proposer:
                 return Overloaded(
                     pending.refused.text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S
                 )
-        return ending_error(Ending.TIMEOUT_UNSENT, leader=self.leader, detail=self.why_slow())
+        return ending_error(Failure.TIMEOUT_UNSENT, leader=self.leader, detail=self.why_slow())
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -374,7 +374,7 @@ class Proposer:
             unknown_copies = pending.copies - (1 if id(pending) in answered else 0)
             if unknown_copies > 0:
                 self.counters.ended_without_answer += 1
-                ended.append((pending, ending_error(Ending.SESSION_LOST_SENT, leader=self.leader)))
+                ended.append((pending, ending_error(Failure.SESSION_LOST_SENT, leader=self.leader)))
             else:
                 pending.copies = pending.sequence = 0
                 renewed[pending] = None
@@ -400,13 +400,13 @@ class Proposer:
             if row.certain and pending.copies > 0:
                 pending.copies -= 1
             pending.refused = row
-            if row.retry is not Retry.NEVER or pending is self.session.opening:
+            if row.retry is not Resend.NEVER or pending is self.session.opening:
                 self.again[pending.sequence] = pending
             elif pending.copies == 0:
                 self._forget(pending)
                 self.counters.ended_without_answer += 1
                 ended.append((pending, refusal_error(refusal, leader=self.leader)))
-        if row.retry in (Retry.LATER, Retry.NEVER, Retry.ON_LEADER):
+        if row.retry in (Resend.LATER, Resend.NEVER, Resend.ON_LEADER):
             self.backoffs += 1
             self.hold_until = now + backoff_s(self.backoffs, BACKOFF_FIRST_S, BACKOFF_MAX_S)
         return ended
@@ -463,7 +463,7 @@ class Proposer:
             ended.append((pending, self._no_leader_error()))
         return ended
 
-    def close(self, unsent: Ending, sent: Ending) -> Ended:
+    def close(self, unsent: Failure, sent: Failure) -> Ended:
         """Reject new commands, and end the others: with `sent` if a copy is in flight, else
         `unsent`.
         """
@@ -493,10 +493,10 @@ class Proposer:
 
     def _no_leader_error(self) -> QuorateError:
         if self.is_removed():
-            return ending_error(Ending.REMOVED_UNSENT)
+            return ending_error(Failure.REMOVED_UNSENT)
         if self.storage_full:
-            return ending_error(Ending.STORAGE_FULL)
-        ending = Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
+            return ending_error(Failure.STORAGE_FULL)
+        ending = Failure.NO_LEADER if self.quorum_reachable else Failure.NO_QUORUM
         return ending_error(ending, detail=self.why_no_leader() or "")
 
     def statistics(self) -> dict[str, object]:

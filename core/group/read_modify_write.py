@@ -24,7 +24,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry
 
 
-class Changed(NamedTuple):
+class UpdateResult(NamedTuple):
     """The log position of an update, and the value that it wrote."""
 
     term: int
@@ -43,7 +43,7 @@ async def change(
     request_id: str | None,
     retry: Retry | int | None,
     ttl: float | None = None,
-) -> Changed:
+) -> UpdateResult:
     """Replace the key's value, or `default`, with `fn(value)`.
 
     `ttl` applies if the key has no expiry yet. Raises the errors of `fn`, or `NotCommitted` if
@@ -101,7 +101,7 @@ async def change(
             if held:
                 wide = results.is_failed(found[1]) or is_reference(found[1][0])  # so not a counter
                 value = None if wide else codec.decode_value(found[1][0])
-                return Changed(term, index, revision, value)
+                return UpdateResult(term, index, revision, value)
             behind = index > group.applied_index  # this host's disk is full, so its state lags
             level = "linearizable" if behind else "local"
     raise NotCommitted(

@@ -17,7 +17,7 @@ from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.failure_rules import Ending, Retry, ending_error, refusal_error, row_of
+from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
 from quorate.core.histogram import Histogram
 
 ROUNDS_MAX = 4
@@ -82,7 +82,7 @@ class Reads:
         self.why_no_leader: Callable[[], str | None] = lambda: None
         self.is_removed: Callable[[], bool] = lambda: False
         self.why_slow: Callable[[], str] = lambda: ""
-        self._closed: Ending | None = None
+        self._closed: Failure | None = None
         self._reads_total = 0
         self._rounds_total = 0
         self.latency = Histogram()
@@ -127,13 +127,13 @@ class Reads:
 
     def on_deadline(self, read: Read) -> None:
         self._leave(read)
-        ending = self._why_no_leader() if self._leader is None else Ending.TIMEOUT_READ
+        ending = self._why_no_leader() if self._leader is None else Failure.TIMEOUT_READ
         self._end(read, ending_error(ending, leader=self._leader, detail=self.why_slow()))
 
-    def _why_no_leader(self) -> Ending:
+    def _why_no_leader(self) -> Failure:
         if self.is_removed():
-            return Ending.REMOVED_UNSENT
-        return Ending.NO_LEADER if self.quorum_reachable else Ending.NO_QUORUM
+            return Failure.REMOVED_UNSENT
+        return Failure.NO_LEADER if self.quorum_reachable else Failure.NO_QUORUM
 
     def on_leader_change(self, leader: str | None) -> None:
         """Move all reads to the next round, because the old leader may never answer."""
@@ -200,7 +200,7 @@ class Reads:
         self._plan_flush()
 
     def _on_refused(self, round_: _Round, refusal: Any) -> None:
-        if row_of(refusal).retry is Retry.NEVER:
+        if row_of(refusal).retry is Resend.NEVER:
             for read in list(round_.members):
                 self._leave(read)
                 self._end(read, refusal_error(refusal, leader=self._leader))
@@ -219,7 +219,7 @@ class Reads:
         if not read.waiter.done():
             read.waiter.set_exception(error)
 
-    def stop(self, ending: Ending = Ending.STOP_UNSENT) -> None:
+    def stop(self, ending: Failure = Failure.STOP_UNSENT) -> None:
         """Fail all waiting reads and reject new ones."""
         self._closed = ending
         for round_ in list(self._rounds):

@@ -15,7 +15,7 @@ from typing import Any
 from quorate.core.clock import Clock
 from quorate.core.errors import Overloaded, QuorateError, Unavailable, UsageError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.rpc import Reply, Requests
+from quorate.core.group.rpc import PeerRpc, Reply
 from quorate.core.machine.commands import decode_batch
 
 APPLY = "apply"
@@ -34,7 +34,7 @@ class RemoteResults:
     `submit` is this host's normal path, and `on_answers` receives the results from another host.
     """
 
-    requests: Requests
+    requests: PeerRpc
     submit: Submit
     on_answers: Callable[[int, int, Results], None]
     _: KW_ONLY
@@ -42,7 +42,7 @@ class RemoteResults:
     deadlines: Deadlines
 
     def __post_init__(self) -> None:
-        self.waiting: dict[_Awaited, None] = {}
+        self.waiting: dict[_AwaitedBatch, None] = {}
         """The results that other hosts are waiting for. It is almost always empty."""
         self.requests.handle(APPLY, self._on_apply)
 
@@ -84,7 +84,7 @@ class RemoteResults:
         if batch is None:
             raise UsageError("a malformed batch of commands")
         session, _, commands = batch
-        awaited = _Awaited(session, {command[0] for command in commands}, reply, self.waiting)
+        awaited = _AwaitedBatch(session, {command[0] for command in commands}, reply, self.waiting)
         self.waiting[awaited] = None
         self.deadlines.add(self.clock.monotonic() + APPLY_TIMEOUT_S, awaited)
         self.submit(args[0], awaited.refuse)
@@ -95,11 +95,11 @@ class RemoteResults:
             awaited.take(index, term, applied)
 
 
-class _Awaited:
+class _AwaitedBatch:
     """The results of one batch that another host is waiting for."""
 
     def __init__(
-        self, session: int, numbers: set[int], reply: Reply, among: dict[_Awaited, None]
+        self, session: int, numbers: set[int], reply: Reply, among: dict[_AwaitedBatch, None]
     ) -> None:
         self._session = session
         self._numbers = numbers

@@ -89,7 +89,7 @@ class _PendingRequest:
     __slots__ = ("bucket", "id", "method", "peer", "requests", "waiter")
 
     def __init__(
-        self, requests: Requests, id_: int, peer: str, method: str, waiter: asyncio.Future[Any]
+        self, requests: PeerRpc, id_: int, peer: str, method: str, waiter: asyncio.Future[Any]
     ) -> None:
         self.requests = requests
         self.id = id_
@@ -109,9 +109,9 @@ class _Answer:
 
     __slots__ = ("_id", "_peer", "_requests", "_urgent", "bucket")
 
-    def __init__(self, requests: Requests, peer: str, id_: int, *, urgent: bool) -> None:
+    def __init__(self, requests: PeerRpc, peer: str, id_: int, *, urgent: bool) -> None:
         self._urgent = urgent
-        self._requests: Requests | None = requests
+        self._requests: PeerRpc | None = requests
         self._peer = peer
         self._id = id_
         self.bucket: dict[Any, None] | None = None
@@ -124,7 +124,7 @@ class _Answer:
     def on_deadline(self, now: float) -> None:
         self._close()
 
-    def _close(self) -> Requests | None:
+    def _close(self) -> PeerRpc | None:
         requests, self._requests = self._requests, None
         if requests is not None:
             requests.answered(self._peer)
@@ -133,14 +133,12 @@ class _Answer:
         return requests
 
 
-class _Unsent:
+class _UnsentResponse:
     """A response that could not be sent and is waiting for a retry."""
 
     __slots__ = ("_message", "_peer", "_requests", "_until")
 
-    def __init__(
-        self, requests: Requests, peer: str, message: dict[str, Any], until: float
-    ) -> None:
+    def __init__(self, requests: PeerRpc, peer: str, message: dict[str, Any], until: float) -> None:
         self._requests = requests
         self._peer = peer
         self._message = message
@@ -151,7 +149,7 @@ class _Unsent:
 
 
 @dataclass(eq=False, repr=False, kw_only=True)
-class Requests:
+class PeerRpc:
     """The request layer of one host."""
 
     host_id: str
@@ -358,7 +356,7 @@ class Requests:
         if self._stopped or now >= until or self._unsent >= UNSENT_ANSWERS_MAX:
             return
         self._unsent += 1
-        self.deadlines.add(now + AGAIN_S, _Unsent(self, peer, message, until))
+        self.deadlines.add(now + AGAIN_S, _UnsentResponse(self, peer, message, until))
 
     def answer_again(self, peer: str, message: dict[str, Any], until: float) -> None:
         """Retry a response that could not be sent."""

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.failure_rules import Ending
+from quorate.core.group.failure_rules import Failure
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
     Batch,
@@ -196,7 +196,7 @@ class Submitter:
             self._end(self.proposer.review(now))
         for batch in self.proposer.take(now):
             data = self._encode(batch.session, batch.ack_low, batch.commands())
-            self._driver.submit(data, _Refused(self, batch))
+            self._driver.submit(data, _RefusalCallback(self, batch))
 
     def on_refused(self, batch: Batch, refusal: Any) -> None:
         self._end(self.proposer.on_refused(batch, refusal, self._clock.monotonic()))
@@ -217,8 +217,8 @@ class Submitter:
         failed = cause is not None
         self._end(
             self.proposer.close(
-                Ending.FAILED_UNSENT if failed else Ending.STOP_UNSENT,
-                Ending.FAILED_SENT if failed else Ending.STOP_SENT,
+                Failure.FAILED_UNSENT if failed else Failure.STOP_UNSENT,
+                Failure.FAILED_SENT if failed else Failure.STOP_SENT,
             )
         )
 
@@ -226,7 +226,7 @@ class Submitter:
         return self.proposer.statistics()
 
 
-class _Refused:
+class _RefusalCallback:
     """The refusal callback of one batch; cheaper than a closure and readable in a debugger."""
 
     __slots__ = ("_batch", "_submitter")

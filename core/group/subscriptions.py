@@ -15,7 +15,7 @@ from typing import Any
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
 from quorate.core.machine.write_batch import EVENT_FIELDS
-from quorate.core.prefix_index import Prefixes
+from quorate.core.prefix_index import PrefixIndex
 
 Owner = bytes
 """The owner of a claim on a lock or an election. See `Claimant`."""
@@ -84,7 +84,7 @@ class Subscriptions:
     ) -> None:
         self._make_future = make_future
         self._revision_now = revision_now
-        self._places: dict[Place, Prefixes[Subscription]] = {}
+        self._places: dict[Place, PrefixIndex[Subscription]] = {}
         self._owners: dict[Owner, Subscription] = {}
         self._stopped = False
         self.waiting = 0
@@ -96,7 +96,7 @@ class Subscriptions:
         """Subscribe to changes of the keys, names or locks that start with `prefix`."""
         place: Place = (space, namespace)
         one = self._begin((place, prefix))
-        self._places.setdefault(place, Prefixes()).add(prefix, one)
+        self._places.setdefault(place, PrefixIndex()).add(prefix, one)
         return one
 
     def of_owner(self, owner: Owner) -> Subscription:

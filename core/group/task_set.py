@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 
 T = TypeVar("T")
 
@@ -19,7 +19,7 @@ class TaskSet(set[asyncio.Task[Any]]):
         name: The name of each task.
     """
 
-    def __init__(self, own_loop: OwnLoop, name: str) -> None:
+    def __init__(self, own_loop: LoopGuard, name: str) -> None:
         self._own_loop, self._name = own_loop, name
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:

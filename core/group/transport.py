@@ -15,9 +15,9 @@ from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import UsageError
 from quorate.core.group.idempotency import IdempotentProposer
 from quorate.core.group.large_values import LargeValueTransfer
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.submitter import Applied
-from quorate.core.group.wait_queue import ClaimId, Losable
+from quorate.core.group.wait_queue import ClaimId, ClaimLease
 from quorate.core.group.watch import Watch
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
@@ -46,7 +46,7 @@ class GroupTransport(Protocol):
     clock: Clock
     scheduler: Scheduler
     rng: random.Random
-    own_loop: OwnLoop
+    own_loop: LoopGuard
     error_log: PersistentErrors
 
     @property
@@ -76,7 +76,7 @@ class GroupTransport(Protocol):
         self, space: Space, prefix: str, namespace: str | None, first: int | None
     ) -> Watch: ...
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any: ...
-    async def wait_granted(self, place: ClaimId, lease: Losable) -> int | None: ...
+    async def wait_granted(self, place: ClaimId, lease: ClaimLease) -> int | None: ...
     async def wait_elected(
         self, name: str, seen: tuple[int, bytes] | None
     ) -> ElectionRecord | None: ...

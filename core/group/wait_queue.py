@@ -24,7 +24,7 @@ class ClaimId(NamedTuple):
     owner: bytes
 
 
-class Losable(Protocol):
+class ClaimLease(Protocol):
     """The part of `Lease` that this module uses."""
 
     @property
@@ -33,7 +33,7 @@ class Losable(Protocol):
     def no_longer(self, listener: Callable[[str], None]) -> None: ...
 
 
-async def wait_granted(group: WatchSource, place: ClaimId, lease: Losable | None) -> int | None:
+async def wait_granted(group: WatchSource, place: ClaimId, lease: ClaimLease | None) -> int | None:
     """Wait until the claim is granted and return its token, or None if it or `lease` is lost."""
     while True:
         if group.broken is not None:
@@ -52,7 +52,7 @@ async def wait_granted(group: WatchSource, place: ClaimId, lease: Losable | None
             await _notification(group, place, lease)
 
 
-async def _notification(group: WatchSource, place: ClaimId, lease: Losable) -> None:
+async def _notification(group: WatchSource, place: ClaimId, lease: ClaimLease) -> None:
     """Wait for an event on this claim, or for the loss of its lease.
 
     No event names a sharer that is granted along with the head of the queue, so sharers subscribe

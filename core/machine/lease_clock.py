@@ -41,7 +41,7 @@ retry.
 
 
 @dataclass(slots=True)
-class _Running:
+class _LeaseTimer:
     ttl_s: float
     generation: int
     deadline: float
@@ -60,7 +60,7 @@ class LeaseClock:
     ) -> None:
         self._stretch = 1.0 + drift_ratio
         self._propose_again_s = propose_again_s
-        self._running: dict[int, _Running] = {}
+        self._running: dict[int, _LeaseTimer] = {}
         self._heap: list[tuple[float, int, int]] = []
         self._term = 0
         self._keepalives_total = 0
@@ -171,7 +171,7 @@ class LeaseClock:
         """Start the lease's TTL and return its heap entry."""
         ttl_s = ttl_ms / 1000
         deadline = now + ttl_s * self._stretch
-        self._running[lease] = _Running(ttl_s, generation, deadline)
+        self._running[lease] = _LeaseTimer(ttl_s, generation, deadline)
         return (deadline, lease, generation)
 
     def statistics(self) -> dict[str, object]:

@@ -31,7 +31,7 @@ _THREE: Final = b"\x83"
 """CBOR: a list of three."""
 
 
-class Line:
+class LockQueue:
     """A holder and its waiters. `token` is the revision at which the holder was granted."""
 
     __slots__ = ("_encoded", "_leases", "_waiting", "holder", "token")
@@ -112,9 +112,9 @@ class Line:
         return b"".join((_THREE, codec.dumps(self.token), codec.dumps(self.holder), waiting))
 
 
-def decode(data: bytes) -> Line:
+def decode(data: bytes) -> LockQueue:
     token, holder, waiters = codec.loads(data)
-    line = Line(token, Claimant(*holder))
+    line = LockQueue(token, Claimant(*holder))
     for waiter in waiters:
         line.join(Claimant(*waiter))
     return line
@@ -163,7 +163,7 @@ def holding(line: Iterable[Claimant]) -> Iterator[Claimant]:
 # The state machine's locks and elections: one holder with a token, and a FIFO queue of waiters.
 
 
-class Queues:
+class LockTable:
     """All locks, or all elections. `kind` prefixes their events."""
 
     __slots__ = ("_attachment_kind", "_attachments", "_cache", "_fx", "_kind", "_table", "count")
@@ -182,7 +182,7 @@ class Queues:
         self._table = table
         self._kind = kind
         self._attachment_kind = attachment_kind
-        self._cache: dict[str, Line] = {}
+        self._cache: dict[str, LockQueue] = {}
         """A cache of long queues, which avoids decoding them for every change."""
         self.count = count
 
@@ -214,7 +214,7 @@ class Queues:
         self._attachments.attach(lease, self._attachment_kind, name.encode())
         if line is None:
             self.count += 1
-            self._granted(name, Line(revision, claimant))
+            self._granted(name, LockQueue(revision, claimant))
             return [revision, revision, 0]
         line.join(claimant)
         self._put(name, line)
@@ -269,7 +269,7 @@ class Queues:
         else:
             self._put(name, line)
 
-    def _pass_on(self, name: str, line: Line) -> bool:
+    def _pass_on(self, name: str, line: LockQueue) -> bool:
         """Pass the lock to the first waiter. Return False if there is none."""
         holder = line.holder
         released = f"{self._kind}.released"
@@ -282,7 +282,7 @@ class Queues:
         self.count -= 1
         return False
 
-    def _granted(self, name: str, line: Line) -> None:
+    def _granted(self, name: str, line: LockQueue) -> None:
         """Store the queue and emit the event for its new holder."""
         self._put(name, line)
         holder = line.holder
@@ -294,7 +294,7 @@ class Queues:
         if not still:
             self._attachments.detach(lease, self._attachment_kind, name.encode())
 
-    def _put(self, name: str, line: Line) -> None:
+    def _put(self, name: str, line: LockQueue) -> None:
         self._fx.put(self._table, name.encode(), line.encode())
         if len(line) < LINES_KEPT_WAITERS_MIN:
             self._cache.pop(name, None)
@@ -305,7 +305,7 @@ class Queues:
 
     # --- reads ------------------------------------------------------------------------------------
 
-    def get(self, name: str) -> Line | None:
+    def get(self, name: str) -> LockQueue | None:
         """Return the queue. It may be cached, so a caller that changes it must call `_put`."""
         line = self._cache.get(name)
         if line is not None:
@@ -322,7 +322,7 @@ class Queues:
             return line.token
         return 0 if line.waits(lease, owner) else None
 
-    def scan(self, start: bytes, stop: bytes | None, limit: int) -> Iterator[tuple[str, Line]]:
+    def scan(self, start: bytes, stop: bytes | None, limit: int) -> Iterator[tuple[str, LockQueue]]:
         """Yield the queues with start <= name < stop, in order."""
         for key, data in self._fx.scan(self._table, start, stop, limit=limit):
             yield key.decode(), decode(data)

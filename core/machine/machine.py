@@ -20,7 +20,7 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.machine import lease_attachments, ops
 from quorate.core.machine.agents.agent_rows import AgentRows
-from quorate.core.machine.agents.bindings import Agents
+from quorate.core.machine.agents.bindings import AgentBindings
 from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.agents.ownership import AgentDeaths, AgentLinks, AgentOwners
 from quorate.core.machine.checks import CHECKS, plain_puts
@@ -28,14 +28,14 @@ from quorate.core.machine.commands import JOBS_VERSION, decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
 from quorate.core.machine.events import EventLog
 from quorate.core.machine.jobs.job_reads import JobReads
-from quorate.core.machine.jobs.jobs import Jobs
+from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import EVENTS_KEEP_REVISIONS, SESSION_RESULTS_MAX
-from quorate.core.machine.locks import Queues
+from quorate.core.machine.locks import LockTable
 from quorate.core.machine.names import Names
 from quorate.core.machine.reads import MachineReads
 from quorate.core.machine.request_ids import RequestIds
@@ -111,9 +111,9 @@ class Machine(MachineReads):
         self._kv.large.count = meta.get("large_values", 0)
         self._names = Names(fx, hung, meta.get("names", 0))
         locks = meta.get("locks", 0)
-        self._locks = Queues(fx, hung, LOCKS, "lock", lease_attachments.LOCK, locks)
+        self._locks = LockTable(fx, hung, LOCKS, "lock", lease_attachments.LOCK, locks)
         elections = meta.get("elections", 0)
-        self._elections = Queues(
+        self._elections = LockTable(
             fx, hung, ELECTIONS, "election", lease_attachments.ELECTION, elections
         )
         self._build_agents(meta)
@@ -136,7 +136,7 @@ class Machine(MachineReads):
         )
         table = self._job_table = JobTable(fx, store, self._kv, lambda: self.command_version)
         self._due_jobs = DueJobs(fx, table, lambda: self._time.record.ms)
-        self._jobs = Jobs(fx, table, self._due_jobs, self._kv)
+        self._jobs = JobApplier(fx, table, self._due_jobs, self._kv)
         self.jobs = JobReads(store, table)
         self._handlers = self._handler_table()
         self._request_ids.handlers = self._kv.large.handlers = self._handlers
@@ -149,7 +149,7 @@ class Machine(MachineReads):
         owners = self._agent_owners = AgentOwners(fx, hung, rows)
         deaths = self._agent_deaths = AgentDeaths(fx, rows, owners)
         self._agent_links = AgentLinks(fx, rows, deaths)
-        self._agents = Agents(fx, hung, rows, owners, deaths)
+        self._agents = AgentBindings(fx, hung, rows, owners, deaths)
         self.tombstones = Tombstones(fx, self._kv, lambda: self.command_version)
         self._stamped = TimestampedRecords(fx, self._kv, self.tombstones)
         self._agent_commit = AgentCommit(fx, hung, rows, self._stamped)

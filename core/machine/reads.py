@@ -25,7 +25,7 @@ from quorate.core.machine.large_values import chunk_keys
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import READ_RECORDS
-from quorate.core.machine.locks import Line, Queues
+from quorate.core.machine.locks import LockQueue, LockTable
 from quorate.core.machine.names import Names
 from quorate.core.machine.records import (
     ElectionRecord,
@@ -70,8 +70,8 @@ class MachineReads(AgentReads):
     _attachments: Attachments
     _kv: KvSpace
     _leases: Leases
-    _locks: Queues
-    _elections: Queues
+    _locks: LockTable
+    _elections: LockTable
     _names: Names
     _request_ids: RequestIds
     _time: Timekeeping
@@ -364,12 +364,12 @@ class MachineReads(AgentReads):
         }
 
 
-def _lock(name: str, line: Line) -> LockRecord:
+def _lock(name: str, line: LockQueue) -> LockRecord:
     holder = line.holder
     return LockRecord(name, line.token, holder.lease, holder.owner, line.waiters)
 
 
-def _election(name: str, line: Line) -> ElectionRecord:
+def _election(name: str, line: LockQueue) -> ElectionRecord:
     holder = line.holder
     return ElectionRecord(name, line.token, holder.value, holder.lease, holder.owner, line.waiters)
 

@@ -32,7 +32,7 @@ class Transactions:
             ops.DELETE: self._delete,
             ops.GET: self._get,
             ops.RANGE: self._range,
-            ops.JOB_FINISH: lambda _: [0],  # see `Jobs.guarding`
+            ops.JOB_FINISH: lambda _: [0],  # see `JobApplier.guarding`
         }
 
     def run(self, command: list[Any]) -> Result:

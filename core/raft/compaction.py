@@ -47,7 +47,7 @@ def align(node: RaftNode, state: ReplicatedState) -> None:
 
 
 @dataclass(eq=False, repr=False)
-class Maintenance:
+class LogCompactor:
     """Flushes and compacts for one member. Entries after `held_index()` are still needed."""
 
     node: RaftNode

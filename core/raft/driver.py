@@ -15,7 +15,7 @@ from typing import Any
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import StorageFull
 from quorate.core.histogram import Histogram
-from quorate.core.raft.compaction import Maintenance, align
+from quorate.core.raft.compaction import LogCompactor, align
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.forwarding import FORWARDED, Forwarder, OnReadPoint
@@ -71,7 +71,7 @@ class RaftDriver:
         self.sender = SnapshotSender(self.node, state, lambda peer, m: net.send(peer, m, bulk=True))
         self.receiver = SnapshotReceiver(self.node, state, self.node.outbox.post, self._install)
         self._sweeper = SnapshotSweeper(state, self.sender, self.receiver)
-        self.maintenance = Maintenance(
+        self.maintenance = LogCompactor(
             self.node, state, self.sender.held_index, clock, self._state_flushed
         )
         self.node.on_configuration = hooks.on_configuration

@@ -33,7 +33,7 @@ from quorate.core import codec
 from quorate.core.errors import CorruptStorage, InvariantBroken
 from quorate.core.raft.entries import NO_OP_COMMAND, REGULAR, configuration_of
 from quorate.core.raft.entry_cache import Entry, EntryCache
-from quorate.core.raft.journal_buffer import Flight, JournalBuffer, Op
+from quorate.core.raft.journal_buffer import JournalBuffer, Op, PendingFlush
 from quorate.core.raft.journal_records import BASE_INDEX, HEAD, KEY, REPLACE, recover
 from quorate.core.raft.journal_records import TABLES as TABLES
 from quorate.core.raft.members import Configuration
@@ -63,7 +63,7 @@ class Journal(PySyncObjJournal):
         self._engine = engine
         self._cache = EntryCache(cache_bytes_max)
         self._staging = JournalBuffer()
-        self._flight: Flight | None = None
+        self._flight: PendingFlush | None = None
         self.flushing = False
         self.poll = engine.poll
         """Lets the storage thread start, and collects its result. Call it in turns of a flush."""

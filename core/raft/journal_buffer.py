@@ -23,7 +23,7 @@ deletions are therefore written twice, which costs nothing, before the changes.
 
 
 @dataclass(slots=True)
-class Flight:
+class PendingFlush:
     """One flush in progress. `seq` and `last` will be durable when it completes."""
 
     seq: int
@@ -70,15 +70,15 @@ class JournalBuffer:
         """Return the size of the staged values for a table."""
         return sum(len(value or b"") for _, name, _, value in self.changes if name == table)
 
-    def take(self, last: int, durable: tuple[int, int]) -> Flight:
+    def take(self, last: int, durable: tuple[int, int]) -> PendingFlush:
         """Start a flush. `last` is the newest entry, and `durable` the disk's (seq, last)."""
         drops, self.drops = self.drops, []
         if self._ahead:
-            return Flight(*durable, drops, [], makes_room=True)
+            return PendingFlush(*durable, drops, [], makes_room=True)
         changes, self.changes = self.changes, []
-        return Flight(self.seq, last, drops, changes)
+        return PendingFlush(self.seq, last, drops, changes)
 
-    def ended(self, flight: Flight, error: Exception | None) -> bool:
+    def ended(self, flight: PendingFlush, error: Exception | None) -> bool:
         """End a flush, and return whether another must follow before its outcome is reported."""
         if error is None:
             if flight.makes_room:

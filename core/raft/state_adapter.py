@@ -44,7 +44,7 @@ class Generations(Protocol):
         ...
 
 
-class MachineState:
+class StateAdapter:
     """The implementation of `ReplicatedState`. It is used from the owning thread."""
 
     def __init__(
@@ -269,7 +269,7 @@ def lmdb_state(
     post: Callable[[Callable[[], object]], object],
     call_later: Callable[[float, Callable[[], object]], object],
     faults: StorageFaults = NO_FAULTS,
-) -> MachineState:
+) -> StateAdapter:
     """Open a real host's state in `folder`, which holds `state/` and `snapshots/`.
 
     `generation` is the one that the journal names. Raises `WrongDataFolder`, `CorruptStorage` or
@@ -284,7 +284,7 @@ def lmdb_state(
             folder / "snapshots", engine=engine, generations=generations.files, post=post
         )
 
-    state = MachineState(
+    state = StateAdapter(
         generations=generations,
         generation=generation,
         snapshots=snapshots,

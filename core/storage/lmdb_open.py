@@ -33,7 +33,7 @@ from quorate.core.storage.lmdb_errors import explain_use
 from quorate.core.storage.lmdb_writer import Table
 from quorate.core.storage.permissions import FILE_MODE
 from quorate.core.storage.records import seal, seed_of, unseal
-from quorate.core.storage.redo_records import Mark
+from quorate.core.storage.redo_records import RedoCheckpoint
 from quorate.core.version import COMMAND_VERSION, VERSION
 
 FORMAT_TABLE = "quorate.format"
@@ -76,14 +76,14 @@ class OpenStore:
         self.facts = {**self.facts, _COMMANDS: version, _RELEASE: VERSION}
 
     @property
-    def redo_mark(self) -> Mark | None:
+    def redo_mark(self) -> RedoCheckpoint | None:
         """The redo mark at the time of opening, or None if the redo files hold nothing newer."""
         if _REDO not in self.facts:
             return None
         salt, number = str(self.facts[_REDO]).split()
-        return Mark(bytes.fromhex(salt), int(number))
+        return RedoCheckpoint(bytes.fromhex(salt), int(number))
 
-    def put_redo_mark(self, writer: Writer, mark: Mark | None) -> None:
+    def put_redo_mark(self, writer: Writer, mark: RedoCheckpoint | None) -> None:
         """Store the mark in the format record, which makes the first release refuse the store."""
         facts = _without_mark(self.facts)
         if mark is not None:

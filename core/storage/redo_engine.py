@@ -40,7 +40,7 @@ from quorate.core.storage.lmdb_engine import CallLater, LmdbEngine
 from quorate.core.storage.lmdb_errors import explain_commit
 from quorate.core.storage.overlay import Layer, scan_layers
 from quorate.core.storage.redo_files import RedoFiles, read_both
-from quorate.core.storage.redo_records import SALT_BYTES, Mark, record_of, writes_behind
+from quorate.core.storage.redo_records import SALT_BYTES, RedoCheckpoint, record_of, writes_behind
 from quorate.core.storage.state_store import need, put_all
 
 FOLLOW_S: Final = 0.25
@@ -87,7 +87,7 @@ class RedoEngine:
         self._frozen: Layer | None = None
         self._marked = lmdb.store.redo_mark is not None
         self._stored_facts = lmdb.store.facts
-        self._mark: Mark | None = None
+        self._mark: RedoCheckpoint | None = None
         """The mark of the last record, or None if the next commit must go directly to LMDB."""
         self._file = self._at = 0
         self._writer: RedoWriter | None = RedoWriter(self._tables)
@@ -136,7 +136,7 @@ class RedoEngine:
         writer = self._begin(done)
         mark = self._mark if self._stored_facts is self.lmdb.store.facts else None
         if mark and self._files and not writer.has_ranges and writer.bytes <= FILE_BYTES_MAX // 4:
-            mark = Mark(mark.salt, mark.number + 1)
+            mark = RedoCheckpoint(mark.salt, mark.number + 1)
             record = record_of(mark, writer.writes)
             if self._at + len(record) <= FILE_BYTES_MAX:
                 self._files.thread.give((self._file, self._at, record))
@@ -202,11 +202,11 @@ class RedoEngine:
         elif not self._following and self._flight is not None:
             writer = self._flight[0]
             go_on = go_on and self._files is not None and self._has_room(writer.bytes)
-            mark = Mark(os.urandom(SALT_BYTES), 0) if go_on else None
+            mark = RedoCheckpoint(os.urandom(SALT_BYTES), 0) if go_on else None
             self._hand_over(writer, mark, partial(self._went_through, mark, self.lmdb.store.facts))
 
     def _went_through(
-        self, mark: Mark | None, facts: dict[str, object], error: Exception | None
+        self, mark: RedoCheckpoint | None, facts: dict[str, object], error: Exception | None
     ) -> None:
         if error is None:
             self._stored_facts = facts
@@ -243,7 +243,7 @@ class RedoEngine:
         self._file, self._at, self._following = 1 - self._file, 0, True
         self._hand_over(RedoWriter(()), self._mark, self._followed)
 
-    def _hand_over(self, more: RedoWriter, mark: Mark | None, done: Done) -> None:
+    def _hand_over(self, more: RedoWriter, mark: RedoCheckpoint | None, done: Done) -> None:
         """Commit to LMDB everything that it lacks, plus `more` and the new mark."""
         try:
             writer = need(self.lmdb.writer())
@@ -287,7 +287,7 @@ class RedoEngine:
             self._files.thread.let_start(HAND_OVER_S)
             self._answers.take()
 
-    def _watch(self, seen: Mark | None) -> None:
+    def _watch(self, seen: RedoCheckpoint | None) -> None:
         """Briefly release the GIL during a slow write, in case its thread is waiting for it."""
         if self._in_file and seen is not None and seen is self._mark:
             self._answers.wait(CHECK_S)

@@ -26,14 +26,14 @@ _HEAD: Final = Struct("<8sQI")
 _BODY_AT: Final = _HEAD.size + 4
 
 
-class Mark(NamedTuple):
+class RedoCheckpoint(NamedTuple):
     """A store's checkpoint: it contains the records with this salt up to this number."""
 
     salt: bytes
     number: int
 
 
-def record_of(mark: Mark, writes: list[Any]) -> bytes:
+def record_of(mark: RedoCheckpoint, writes: list[Any]) -> bytes:
     """Encode a commit as a record, padded to whole blocks."""
     body = codec.dumps(writes)
     head = _HEAD.pack(*mark, len(body))
@@ -41,7 +41,7 @@ def record_of(mark: Mark, writes: list[Any]) -> bytes:
     return b"".join((head, check, body, bytes(-(_BODY_AT + len(body)) % BLOCK_BYTES)))
 
 
-def writes_behind(mark: Mark, files: Iterable[bytes], folder: Path) -> list[list[Any]]:
+def writes_behind(mark: RedoCheckpoint, files: Iterable[bytes], folder: Path) -> list[list[Any]]:
     """The commits that the store lacks, in order. Raises `CorruptStorage`."""
     records = dict(record for data in files for record in _whole(data, mark))
     numbers = range(mark.number + 1, mark.number + 1 + len(records))
@@ -52,7 +52,7 @@ def writes_behind(mark: Mark, files: Iterable[bytes], folder: Path) -> list[list
     return [codec.loads(records[number]) for number in numbers]
 
 
-def _whole(data: bytes, mark: Mark) -> Iterator[tuple[int, bytes]]:
+def _whole(data: bytes, mark: RedoCheckpoint) -> Iterator[tuple[int, bytes]]:
     for at in range(0, len(data) - _BODY_AT, BLOCK_BYTES):
         salt, number, size = _HEAD.unpack_from(data, at)
         if salt == mark.salt and number > mark.number:

@@ -44,7 +44,7 @@ class Record(NamedTuple):
     """The change time of each file when the run began; None after a clean stop."""
 
 
-class Seal:
+class RollbackDetector:
     """The seal of one open log, which must have a table `meta`.
 
     Attributes:

@@ -25,7 +25,7 @@ from quorate.core.wire.mesh_state import MeshState, write_if_open
 from quorate.core.wire.outbound import OutboundConnection
 from quorate.core.wire.pacer import Pacer
 from quorate.core.wire.peer_metadata import PeerMetadata
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 
 log = logging.getLogger("quorate.wire")
 
@@ -70,7 +70,7 @@ class Link:
         self._on_up = on_up
         self._on_down = on_down
         self._on_problem = on_problem
-        self.lanes = Lanes(shared.limits)
+        self.lanes = SendQueues(shared.limits)
         self._batch_bytes = shared.limits.chunk_bytes // 2
         self._pacer = Pacer(self.lanes)
         self._connection: OutboundConnection | None = None

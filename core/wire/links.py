@@ -45,7 +45,7 @@ class Links(Protocol):
     def certificates(self) -> dict[str, Any] | None: ...
 
 
-class OpenLinks(Protocol):
+class LinksFactory(Protocol):
     """A factory for `Links`. See `Mesh` for the arguments."""
 
     def __call__(

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from quorate.core.wire.frames import Kind, number_frame
 from quorate.core.wire.limits import SOCKET_BYTES
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 
 FIRST_MARK: Final = 1 << 62
 """A ping with this number or a higher one is a mark. The excess is its offset in the stream."""
@@ -50,7 +50,7 @@ class _Sample(NamedTuple):
 class Pacer:
     """Limits the unacknowledged bytes of one connection. Urgent messages ignore the limit."""
 
-    def __init__(self, lanes: Lanes) -> None:
+    def __init__(self, lanes: SendQueues) -> None:
         self._lanes = lanes
         self._set_window(FIRST_WINDOW_BYTES)
         self._sent_bytes = self._marked_bytes = self._acked_bytes = 0

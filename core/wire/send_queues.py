@@ -42,7 +42,7 @@ class _ChunkedMessage:
         self.at = 0
 
 
-class Lanes:
+class SendQueues:
     """The outgoing queues of one link. Sizes are in bytes, and include `OVERHEAD_BYTES`."""
 
     def __init__(self, limits: WireLimits) -> None:

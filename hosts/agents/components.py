@@ -21,8 +21,8 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
-from quorate.hosts.agents.health.state_copies import Backups
-from quorate.hosts.agents.messaging.anonymous import Anonymous
+from quorate.hosts.agents.health.state_copies import StateCopies
+from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
 from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
@@ -49,7 +49,7 @@ from quorate.hosts.agents.runs.retention import OrphanedRuns, RunCollector
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
-from quorate.hosts.model.classes import Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.queues.jobs import Jobs
 from quorate.hosts.queues.outbox import JobOutbox
@@ -72,7 +72,7 @@ class AgentComponents:
         check_hosts: Callable[[], None],
         statistics: Callable[[], dict[str, Any]],
     ) -> None:
-        self.classes = Classes(Base(Agent, AgentProxy))
+        self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self.classes.register(Keeper)  # before any listener, so that it does not trigger a join
         self.bindings = Bindings(context.group)
         self.hosts = AgentHosts(context.group, context.is_up)
@@ -181,7 +181,7 @@ class AgentComponents:
             self.hosts.speaks,
         )
         self.deadlocks = DeadlockDetector(context, self.directory, self.activations)
-        self.anonymous = Anonymous(self.classes, self.activations, self.calls)
+        self.anonymous = AnonymousAgents(self.classes, self.activations, self.calls)
 
     def _add_background_work(self, context: AgentContext, queues: Jobs, topics: Topics) -> None:
         """Build timers, reminders, runs, the job outbox, ownership and supervision."""
@@ -211,7 +211,7 @@ class AgentComponents:
             let_go=self.activations.lose,
             vouch=self.calls.on_left,
         )
-        self.backups = Backups(context)
+        self.backups = StateCopies(context)
         self.goals = LatencyTargets(context, self.classes, topics.events.emit)
         self.supervisor = HealthMonitor(context, self.activations.here, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)

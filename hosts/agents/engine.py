@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.clock import SystemClock, Timer
 from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
 from quorate.hosts.agents.components import AgentComponents
-from quorate.hosts.agents.health.watchdog import Blocked, Watchdog
+from quorate.hosts.agents.health.watchdog import LoopStall, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
 from quorate.hosts.agents.runs.concurrency_keys import PLACES
 from quorate.hosts.agents.runs.rows import RUNS
@@ -62,7 +62,7 @@ class AgentEngine:
         self._watchdog: Watchdog | None = None
         self._beat: Timer | None = None
         self._check_timer: Timer | None = None
-        self.tell_blocked: Callable[[Blocked], None] = lambda blocked: None
+        self.tell_blocked: Callable[[LoopStall], None] = lambda blocked: None
         self._beats = 0
         self._started = False
         self._stopped = False
@@ -89,7 +89,7 @@ class AgentEngine:
             else:
                 self.facade.register(path)
 
-    def _on_blocked(self, blocked: Blocked) -> None:
+    def _on_blocked(self, blocked: LoopStall) -> None:
         self.tell_blocked(blocked)
 
     def _on_class(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable
 from typing import Any, Literal, NamedTuple, Protocol
 
-from quorate.hosts.agents.runs.result_notes import Noted
+from quorate.hosts.agents.runs.result_notes import NoteMixin
 
 Role = Literal["user", "assistant", "tool", "note"]
 
@@ -33,7 +33,7 @@ class _ReplyFields(NamedTuple):
     usage: Usage
 
 
-class Reply(_ReplyFields, Noted):
+class Reply(_ReplyFields, NoteMixin):
     """An answer: a named tuple of the `output`, in the chat's output type, and the `usage`."""
 
     @property

@@ -314,7 +314,7 @@ def _show_taken(body: Any, args: object) -> str:
     return agent_tables.pairs(body["message"]) + f"\n\ntoken: {body['token']}"
 
 
-def _takes(call: Call) -> stateless_workers.Takes:
+def _takes(call: Call) -> stateless_workers.StatelessWorkers:
     return call.host.runtime.topics.takes
 
 

@@ -32,7 +32,7 @@ from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX, piece
 from quorate.hosts.backup import handler
 from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.copies import Copy
-from quorate.hosts.backup.format import PREAMBLE, Sealer
+from quorate.hosts.backup.format import PREAMBLE, FrameWriter
 from quorate.hosts.backup.info import BackupInfo
 
 if TYPE_CHECKING:
@@ -252,7 +252,7 @@ class BackupJob:
 
         After a failure, yield a "failed" frame and raise the error.
         """
-        sealer = Sealer()
+        sealer = FrameWriter()
         yield PREAMBLE
         try:
             async for part in self._parts():

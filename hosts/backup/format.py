@@ -55,7 +55,7 @@ def _seal(*parts: bytes) -> bytes:
     return hasher.digest()
 
 
-class Sealer:
+class FrameWriter:
     """Builds the frames of one file, in order. The caller writes `PREAMBLE` before the first."""
 
     def __init__(self) -> None:

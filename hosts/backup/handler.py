@@ -60,7 +60,7 @@ COPIES_MAX: Final = 2
 Answer = Callable[[list[Any]], Awaitable[object]]
 
 
-class _Served:
+class _ServedCopy:
     """A copy that another host is reading."""
 
     def __init__(self, copy: Copy) -> None:
@@ -97,7 +97,7 @@ class BackupHandler:
     ) -> None:
         self._host, self._stores, self._pause = host, stores, pause
         self.copies = copies
-        self._served: dict[int, _Served] = {}
+        self._served: dict[int, _ServedCopy] = {}
         self._tasks = TaskSet(host.group.own_loop, "backup")
         self._stopped = False
         answers: dict[str, Answer] = {
@@ -175,11 +175,11 @@ class BackupHandler:
         if len(self._served) >= COPIES_MAX:
             raise Overloaded(f"this host is already taking part in {COPIES_MAX} backups")
         unreachable = await self._catch_up(float(args[1]))
-        served = self._served[number] = _Served(await self.copies.stores(f"{number:x}"))
+        served = self._served[number] = _ServedCopy(await self.copies.stores(f"{number:x}"))
         self._restart_idle_timer(number, served)
         return unreachable
 
-    def _restart_idle_timer(self, number: int, served: _Served) -> None:
+    def _restart_idle_timer(self, number: int, served: _ServedCopy) -> None:
         """Restart the timer that deletes an idle copy."""
         if served.timer is not None:
             served.timer.cancel()
@@ -187,7 +187,7 @@ class BackupHandler:
             IDLE_S, lambda: self._tasks.spawn(self._end([number]))
         )
 
-    def _asked(self, number: object) -> _Served:
+    def _asked(self, number: object) -> _ServedCopy:
         served = self._served.get(number) if isinstance(number, int) else None
         if served is None or not isinstance(number, int):
             raise Refused("a host no longer has its copy for this backup: retry the backup")

@@ -140,7 +140,7 @@ SIZE_RATIO: Final = 1.5
 """The approximate size of a host's folder relative to the backup file."""
 
 
-class Restored(NamedTuple):
+class RestoredHost(NamedTuple):
     """A host of the new group."""
 
     id: str
@@ -151,7 +151,7 @@ class Restored(NamedTuple):
 
 def hosts_of(
     data: Sequence[str | Path], peers: Mapping[str, str] | None = None
-) -> tuple[Restored, ...]:
+) -> tuple[RestoredHost, ...]:
     """Return the new hosts, each named after its folder.
 
     A host's address comes from `peers`, or else is a loopback address.
@@ -163,7 +163,7 @@ def hosts_of(
     if isinstance(data, str | Path) or not data:
         raise ConfigError("give the folders of the new hosts as a list, at least one")
     known = dict(peers or {})
-    found: dict[str, Restored] = {}
+    found: dict[str, RestoredHost] = {}
     for number, folder in enumerate(Path(checked_path(one, "data")) for one in data):
         host_id = check_host_id(folder.absolute().name.lower())
         if host_id in found:
@@ -172,7 +172,7 @@ def hosts_of(
                 "named after its folder, so rename one of them"
             )
         address = known.pop(host_id, f"127.0.0.1:{FIRST_PORT + number}")
-        found[host_id] = Restored(host_id, folder, address)
+        found[host_id] = RestoredHost(host_id, folder, address)
         if not is_free(folder):
             raise WrongDataFolder(
                 f"{folder} is not empty: restore into a new or empty folder; nothing was written"
@@ -249,7 +249,7 @@ def restore(
     return file.info
 
 
-def _no_room(path: str | Path, hosts: Sequence[Restored]) -> StorageFull:
+def _no_room(path: str | Path, hosts: Sequence[RestoredHost]) -> StorageFull:
     each = size_text(SIZE_RATIO * Path(path).stat().st_size)
     folders = ", ".join(str(host.folder) for host in hosts)
     return StorageFull(
@@ -262,7 +262,7 @@ class RestoreJob:
     """One restore: `run` writes the data folders of `hosts` on `disks`."""
 
     def __init__(
-        self, file: BackupFile, hosts: Sequence[Restored], disks: Disks, revision_above: int = 0
+        self, file: BackupFile, hosts: Sequence[RestoredHost], disks: Disks, revision_above: int = 0
     ) -> None:
         self._disks = disks
         self._revision_above = revision_above

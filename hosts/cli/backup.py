@@ -19,7 +19,7 @@ from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.recover import recover as recover_folder
 from quorate.hosts.backup.recover import survey
-from quorate.hosts.backup.restore import Restored, hosts_of
+from quorate.hosts.backup.restore import RestoredHost, hosts_of
 from quorate.hosts.backup.restore import restore as restore_folders
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.settings import peer
@@ -106,7 +106,7 @@ def restore(args: argparse.Namespace) -> int:
     return 0
 
 
-def order_of(host: Restored, hosts: Sequence[Restored], cluster: str) -> str:
+def order_of(host: RestoredHost, hosts: Sequence[RestoredHost], cluster: str) -> str:
     """Return the shell command that starts a restored host."""
     words = ["quorate", "host", "--id", host.id, "--data", str(host.folder)]
     words += ["--listen", host.address]

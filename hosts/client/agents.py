@@ -33,7 +33,7 @@ from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model.classes import BUILT_IN, Base, Classes, Method
+from quorate.hosts.model.classes import BUILT_IN, AgentBaseTypes, Classes, Method
 from quorate.hosts.model.names import check_name
 from quorate.hosts.queues.queue import Queue
 
@@ -54,7 +54,7 @@ class RemoteAgents(Agents):
         self._owners = owners
         self._groups = groups
         self._calls = cast(Calls, calls)  # it has the methods that proxies use
-        self._classes = Classes(Base(Agent, AgentProxy))
+        self._classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self._proxies = {}
         self._given_args = IgnoredArgsCheck(transport.own_loop, self.get)
         self._queue = partial(Queue[Any], transport, cast(Any, jobs))

@@ -9,13 +9,13 @@ from quorate.core.admission import Admission, LineStatistics, ServiceTime, flow_
 from quorate.core.errors import Overloaded
 from quorate.core.wire.limits import SOCKET_BYTES
 from quorate.hosts.client.frames import Request
-from quorate.hosts.client.pending_call import Exchange
+from quorate.hosts.client.pending_call import PendingCall
 
 CALL_WORK_BYTES: Final = 256
 """What a call costs apart from its size, for estimating waits."""
 
 
-def work_of(exchange: Exchange) -> int:
+def work_of(exchange: PendingCall) -> int:
     """Return what a call adds to the backlog, in bytes."""
     return exchange.size_bytes + CALL_WORK_BYTES
 
@@ -29,7 +29,7 @@ class SendBacklog:
         self._admission = Admission("the connection of this client", self.statistics)
         self._service = ServiceTime()
 
-    def admit(self, exchange: Exchange, size_bytes: int, now: float) -> Overloaded | None:
+    def admit(self, exchange: PendingCall, size_bytes: int, now: float) -> Overloaded | None:
         """Return the error for a call that would not be sent by its deadline, or None.
 
         Args:
@@ -42,7 +42,7 @@ class SendBacklog:
         return self._admission.check(now, flow, wait_s, cost_s, exchange.until)
 
     def on_sent(
-        self, sent: Exchange, began: float, now: float, waiting: Iterable[Exchange]
+        self, sent: PendingCall, began: float, now: float, waiting: Iterable[PendingCall]
     ) -> None:
         """Record how long a call took to send, and fail the waiting calls that would be late.
 

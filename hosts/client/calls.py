@@ -19,7 +19,7 @@ from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
-from quorate.hosts.agents.messaging.ask_retry import AskRetries, Requested, is_repeated
+from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.guaranteed import (
     SENT,
@@ -39,7 +39,7 @@ from quorate.hosts.agents.messaging.proxy_types import (
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.client import frames
 from quorate.hosts.client.connection import log
-from quorate.hosts.client.pending_call import Exchange
+from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
@@ -51,7 +51,7 @@ Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
 
 
-class _Held(NamedTuple):
+class _PendingTell(NamedTuple):
     """A guaranteed `tell` that has not been acknowledged yet."""
 
     method: str
@@ -64,12 +64,12 @@ class _Held(NamedTuple):
 
 
 class RemoteAsk:
-    """The client's implementation of `Asked`."""
+    """The client's implementation of `AskHandle`."""
 
     stops = False
     """Only the host knows whether a cancellation stops the call; `future` has the outcome."""
 
-    def __init__(self, exchange: Exchange, signature: Signature | None, call: Call) -> None:
+    def __init__(self, exchange: PendingCall, signature: Signature | None, call: Call) -> None:
         self._exchange = exchange
         self._signature = signature
         self.target, self.method = call[:2]
@@ -89,11 +89,11 @@ class RemoteAsk:
         await asyncio.wait([self._exchange.over])
 
 
-class RemotePieces:
+class RemoteStreamAsk:
     """Provides the parts of `StreamAsk` that `Stream` uses."""
 
     def __init__(
-        self, exchange: Exchange, signature: Signature | None, after: int, wait_s: float
+        self, exchange: PendingCall, signature: Signature | None, after: int, wait_s: float
     ) -> None:
         self._exchange = exchange
         self._signature = signature
@@ -123,7 +123,7 @@ class RemoteCalls:
         self.runs, self.interceptor = runs, proxy_interceptor
         self._repeats = AskRetries(link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor)
         self.named = self._repeats.named
-        self._lines: dict[str, deque[_Held]] = {}
+        self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(
             self._now, link.rng.random, lambda: link.closed, transport.error_log, link.timeout_s
@@ -146,7 +146,7 @@ class RemoteCalls:
         kwargs: Named,
         options: Named | None,
         sender: object = None,
-    ) -> Requested:
+    ) -> AskHandle:
         options = options or {}
         call = target, method, args, kwargs, options
         if is_repeated(options):
@@ -156,15 +156,15 @@ class RemoteCalls:
         lasts = "timeout" not in options or GUARANTEED in options
         return RemoteAsk(*self._send("agents.ask", call, timeout_s, lasts=lasts), call)
 
-    def ask_pieces(self, *call: *Call) -> RemotePieces:
+    def ask_pieces(self, *call: *Call) -> RemoteStreamAsk:
         options = call[4] or {}
         wait_s = options.get("timeout", self._link.timeout_s)
         sent = self._send("agents.stream", call, wait_s, lasts=True)
-        return RemotePieces(*sent, options[STREAM], wait_s)
+        return RemoteStreamAsk(*sent, options[STREAM], wait_s)
 
     def _send(
         self, name: str, call: Call, timeout_s: float, *, lasts: bool
-    ) -> tuple[Exchange, Signature | None]:
+    ) -> tuple[PendingCall, Signature | None]:
         target, method, args, kwargs, options = call
         options, known = taken_out(
             {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
@@ -184,7 +184,9 @@ class RemoteCalls:
             self._link.spawn(self._send_owned(exchange, message, starting))
         return exchange, known.signature
 
-    async def _send_owned(self, exchange: Exchange, message: Args, starting: StartOptions) -> None:
+    async def _send_owned(
+        self, exchange: PendingCall, message: Args, starting: StartOptions
+    ) -> None:
         try:
             words = await starting(self._now() + self._link.timeout_s)
             self._link.send(exchange, ((*message, words),))
@@ -231,7 +233,7 @@ class RemoteCalls:
             made = f"{self._link.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         retry: Retry = options.get("retry") or RETRY
-        held = _Held(
+        held = _PendingTell(
             method, body, sent, retry, tracing.capture(), self._now(), "request_id" in options
         )
         self._held, self._held_bytes = self._held + 1, self._held_bytes + len(body)
@@ -255,11 +257,11 @@ class RemoteCalls:
         del self._lines[target]
 
     async def _until_acknowledged(
-        self, target: str, held: _Held, *, is_old: bool = False
+        self, target: str, held: _PendingTell, *, is_old: bool = False
     ) -> QuorateError | None:
         """Deliver a tell with retries. `is_old` omits the options that earlier releases reject."""
 
-        def send(options: Named) -> Requested:
+        def send(options: Named) -> AskHandle:
             if is_old:
                 options = {k: one for k, one in options.items() if k not in (GUARANTEED, RESENT)}
             with tracing.resumed(held.carried, ""):
@@ -267,7 +269,7 @@ class RemoteCalls:
 
         return await self._acknowledging.deliver(send, target, held.options, held.retry, held.at)
 
-    async def _keep_dead(self, target: str, held: _Held, error: QuorateError) -> None:
+    async def _keep_dead(self, target: str, held: _PendingTell, error: QuorateError) -> None:
         """Hand the message to the cluster's list of dead letters."""
         link, options = self._link, held.options
         id_ = f"{link.rng.getrandbits(120):030x}"

@@ -16,7 +16,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import ConfigError, QuorateError, UsageError
 from quorate.core.group.claims import Claims
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
@@ -31,7 +31,7 @@ from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.api import table
 from quorate.hosts.client.agents import RemoteAgents
 from quorate.hosts.client.calls import RemoteCalls
-from quorate.hosts.client.connection import NEW_GROUP, PULSE_S, Link
+from quorate.hosts.client.connection import NEW_GROUP, PULSE_S, ClusterLink
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.dial import Dialler, process_name
 from quorate.hosts.client.host_only import refusal, refusing
@@ -108,11 +108,11 @@ def connect(
         if type(flag) is not bool:
             raise ConfigError(f"{name}= must be True or False, not {flag!r}")
     dialler = Dialler(hosts, token, ca, silence, discover)
-    return RemoteClient(lambda: _Parts(Link(dialler, timeout, prefer_leader), ttl))
+    return RemoteClient(lambda: _Components(ClusterLink(dialler, timeout, prefer_leader), ttl))
 
 
-class _Parts:
-    def __init__(self, link: Link, ttl_s: float) -> None:
+class _Components:
+    def __init__(self, link: ClusterLink, ttl_s: float) -> None:
         self.link = link
         transport = self.transport = RemoteTransport(link)
         self.kv = KV(transport)
@@ -127,7 +127,7 @@ class _Parts:
         self.owners = OwnerLeases(transport, "(a client)", ttl_s)
         self.runs = RemoteRuns(transport)
         self.calls = RemoteCalls(transport, self.runs)
-        suspects = Suspects()
+        suspects = CrashIsolation()
         self.jobs = RemoteJobs(transport, suspects)
         self.groups = RemoteGroups(transport, self.leases, suspects)
         self.agents = RemoteAgents(transport, self.calls, self.owners, self.jobs, self.groups)
@@ -172,9 +172,9 @@ class _Parts:
 class RemoteClient(Client):
     """The client that `connect` returns. `Client` documents the methods."""
 
-    def __init__(self, make: Callable[[], _Parts]) -> None:
+    def __init__(self, make: Callable[[], _Components]) -> None:
         self._make = make
-        self._made: _Parts | None = None
+        self._made: _Components | None = None
         self._stopping: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -199,7 +199,7 @@ class RemoteClient(Client):
             raise
 
     @property
-    def _parts(self) -> _Parts:
+    def _parts(self) -> _Components:
         if self._made is None:
             raise UsageError("this client was not started: use `async with` or `start()`")
         return self._made

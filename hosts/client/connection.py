@@ -32,14 +32,14 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.forks import keep_loop_from_children, tell_children
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
 from quorate.hosts.client import frames
 from quorate.hosts.client.backlog import SendBacklog, work_of
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
-from quorate.hosts.client.pending_call import Exchange
+from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.values import pack, unpack
 
 log = logging.getLogger("quorate.client")
@@ -65,7 +65,7 @@ VITAL: Final = ("pulse", "leases.renew")
 """Calls that bypass the limits and the send queue, so that a busy client keeps its leases."""
 
 
-class Link:
+class ClusterLink:
     """A client's connection to the cluster. `timeout_s` is the default timeout of calls."""
 
     def __init__(self, dialler: Dialler, timeout_s: float, prefer_leader: bool = False) -> None:
@@ -74,7 +74,7 @@ class Link:
         self.fresh_since = 0.0
         """When the last answered pulse was sent. Later answers left the host after that."""
         self.loop = asyncio.get_running_loop()
-        self.own_loop = OwnLoop(self.loop, "this client")
+        self.own_loop = LoopGuard(self.loop, "this client")
         self.rng = fresh_random()
         self.connection: Connection | None = None
         self.trouble = ""
@@ -89,7 +89,7 @@ class Link:
         """The revision at which the most recently found group began."""
         self.on_new_group: Callable[[], object] = lambda: None
         self.holds_lease_under: Callable[[float], bool] = lambda ttl_s: False
-        self._open: dict[int, Exchange] = {}
+        self._open: dict[int, PendingCall] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
         self._backlog = SendBacklog()
@@ -130,7 +130,7 @@ class Link:
 
     def make(
         self, name: str, timeout_s: float, *, changes: bool = False, lasts: bool = False
-    ) -> Exchange:
+    ) -> PendingCall:
         """Create a call to pass to `send`. Raises `Overloaded` and the errors of `check`."""
         self.check()
         if len(self._open) >= frames.CALLS_MAX and name not in VITAL:
@@ -139,12 +139,12 @@ class Link:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         self._number += 1
-        made = self._open[self._number] = Exchange(
+        made = self._open[self._number] = PendingCall(
             self, self._number, name, timeout_s=timeout_s, changes=changes, lasts=lasts
         )
         return made
 
-    def send(self, exchange: Exchange, args: tuple[Any, ...]) -> Exchange:
+    def send(self, exchange: PendingCall, args: tuple[Any, ...]) -> PendingCall:
         """Queue a call for sending.
 
         `UsageError` and `Overloaded` are raised and also end the call.
@@ -258,7 +258,7 @@ class Link:
             exchange.break_off(NEW_GROUP)  # it may carry a cursor of the old group
         self.on_new_group()
 
-    def _calls_on(self, connection: Connection) -> list[Exchange]:
+    def _calls_on(self, connection: Connection) -> list[PendingCall]:
         return [self._open[id_] for id_, carrier in self._sent_on.items() if carrier is connection]
 
     async def _keep(self, present: Connection) -> None:

@@ -16,7 +16,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.group.leases import Leases
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
@@ -38,18 +38,18 @@ class RemoteGroups:
 
     grace_s = GRACE_S
 
-    def __init__(self, transport: RemoteTransport, leases: Leases, apart: Suspects) -> None:
+    def __init__(self, transport: RemoteTransport, leases: Leases, apart: CrashIsolation) -> None:
         self.transport, self.leases = transport, leases
         self.process = Process(transport, transport.link.loop, apart)
         self.is_leaving = self.is_stopped = False
-        self._shares = WeakValueDictionary[ConsumerGroupId, RemoteShare]()
+        self._shares = WeakValueDictionary[ConsumerGroupId, RemoteGroupConsumer]()
         """A share lasts for as long as it has a member or a running task."""
         self.generations = Counter[ConsumerGroupId]()
         """They outlast the shares, because the cluster refuses a lower one under the same lease."""
 
-    def share(self, which: ConsumerGroupId) -> RemoteShare:
+    def share(self, which: ConsumerGroupId) -> RemoteGroupConsumer:
         if (share := self._shares.get(which)) is None:
-            share = self._shares[which] = RemoteShare(self, which)
+            share = self._shares[which] = RemoteGroupConsumer(self, which)
             sigterm.protect(self)
         return share
 
@@ -76,7 +76,7 @@ class RemoteGroups:
             share.stop()
 
 
-class RemoteShare(Consumers):
+class RemoteGroupConsumer(Consumers):
     """A client's part in one consumer group."""
 
     def __init__(self, groups: RemoteGroups, which: ConsumerGroupId) -> None:

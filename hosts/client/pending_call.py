@@ -26,7 +26,7 @@ Explain = Callable[[QuorateError], QuorateError]
 
 
 class Carrier(Protocol):
-    """The parts of `Link` that an exchange uses."""
+    """The parts of `ClusterLink` that a pending call uses."""
 
     loop: asyncio.AbstractEventLoop
     trouble: str
@@ -35,7 +35,7 @@ class Carrier(Protocol):
     def forget(self, id_: int) -> None: ...
 
 
-class Exchange:
+class PendingCall:
     """One request, which is sent within `timeout_s` or not at all.
 
     With `lasts`, a sent request has no deadline in the client. It ends only when the host ends it

@@ -22,14 +22,14 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Shown, Turn, put_outcome
+from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Turn, View, put_outcome
 from quorate.hosts.queues.workers import Workers
 
 log = logging.getLogger("quorate.queues")
@@ -56,7 +56,7 @@ def _too_old(what: str) -> NotCommitted:
 class RemoteJobs:
     """Provides the methods of `Jobs` that queues use."""
 
-    def __init__(self, transport: RemoteTransport, suspects: Suspects | None = None) -> None:
+    def __init__(self, transport: RemoteTransport, suspects: CrashIsolation | None = None) -> None:
         link = self._link = transport.link
         self._old: object = False
         """The last connection to a host whose release does not support `exchange`."""
@@ -129,7 +129,7 @@ class RemoteJobs:
 
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
-    ) -> Shown | None:
+    ) -> View | None:
         """See `Jobs.put`. Every release has the call for a job without a key or an expiry."""
         is_plain = how.key is None and how.expires_s is None
         if not is_plain or (how.declared and not self._is_old()):
@@ -145,7 +145,7 @@ class RemoteJobs:
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
-    ) -> int | tuple[int, list[Shown]]:
+    ) -> int | tuple[int, list[View]]:
         return await self._new_call("put_many()", "jobs.put_many", left_s, queue, jobs, tuple(how))
 
     async def purge(self, left_s: float, queue: str, status: str, after: Any, delete: bool) -> Any:
@@ -160,7 +160,7 @@ class RemoteJobs:
             self._old = self._link.connection
         raise _too_old(what)
 
-    async def get(self, left_s: float, queue: str, id_: str) -> Shown:
+    async def get(self, left_s: float, queue: str, id_: str) -> View:
         return await self._link.read("jobs.get", left_s, queue, id_)
 
     def _is_old(self) -> bool:
@@ -182,7 +182,7 @@ class RemoteJobs:
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
-    ) -> list[Shown]:
+    ) -> list[View]:
         """See `Jobs.exchange`."""
         if not self._is_old():
             try:
@@ -199,7 +199,7 @@ class RemoteJobs:
             return []
         return await self._take_from_old_host(queue, take)
 
-    async def _whole(self, left_s: float, queue: str, job: Shown) -> Shown | None:
+    async def _whole(self, left_s: float, queue: str, job: View) -> View | None:
         """Fetch a job that did not fit the answer. Return None if it is lost already."""
         if "data" in job:
             return job
@@ -209,7 +209,7 @@ class RemoteJobs:
                 return whole
         return None
 
-    async def _take_from_old_host(self, queue: str, take: Take) -> list[Shown]:
+    async def _take_from_old_host(self, queue: str, take: Take) -> list[View]:
         link, asked = self._link, (queue, take.stage, take.ttl_ms / 1000)
         calls = [
             link.send(link.make("jobs.take", CALL_S, lasts=True), asked)

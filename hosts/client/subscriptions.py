@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import Any, Self
 
 from quorate.core.errors import Compacted, QuorateError, Unavailable
-from quorate.hosts.client.connection import AGAIN_S, NEW_GROUP, Link
-from quorate.hosts.client.pending_call import Exchange
+from quorate.hosts.client.connection import AGAIN_S, NEW_GROUP, ClusterLink
+from quorate.hosts.client.pending_call import PendingCall
 
 
 class RemoteStream:
@@ -22,11 +22,11 @@ class RemoteStream:
     Once the client has found a new group, the iterator raises `Compacted` until `resume` is called.
     """
 
-    def __init__(self, link: Link, name: str, *args: Any, cursor: int = 0) -> None:
+    def __init__(self, link: ClusterLink, name: str, *args: Any, cursor: int = 0) -> None:
         self._link = link
         self._name = name
         self._args = args
-        self._exchange: Exchange | None = None
+        self._exchange: PendingCall | None = None
         self.cursor: int = cursor
         self._group_changes = link.group_changes
 
@@ -45,7 +45,7 @@ class RemoteStream:
             with suppress(QuorateError):
                 self._exchange = self._ask()
 
-    def _ask(self) -> Exchange:
+    def _ask(self) -> PendingCall:
         made = self._link.make(self._name, self._link.timeout_s, lasts=True)
         return self._link.send(made, (*self._args, self.cursor))
 
@@ -79,7 +79,7 @@ class RemoteStream:
                 self._link.loop.call_soon_threadsafe(self._exchange.cancel)
 
 
-async def wait_for(link: Link, name: str, *args: Any) -> Any:
+async def wait_for(link: ClusterLink, name: str, *args: Any) -> Any:
     """Return the answer to a read-only call, retrying on any host for as long as necessary."""
     while True:
         exchange = link.send(link.make(name, link.timeout_s, lasts=True), args)

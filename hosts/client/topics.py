@@ -14,7 +14,7 @@ from quorate.core import tracing
 from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
-from quorate.hosts.client.connection import NEW_GROUP, Link
+from quorate.hosts.client.connection import NEW_GROUP, ClusterLink
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.stores import IssuedToken, in_session
 from quorate.hosts.client.subscriptions import RemoteStream
@@ -132,7 +132,7 @@ class RemoteTopic(Topic[Any]):
 class RemoteReader(Reader):
     """Reads a topic's rows from a host, which sometimes sends only a cursor."""
 
-    def __init__(self, link: Link, following: RemoteStream) -> None:
+    def __init__(self, link: ClusterLink, following: RemoteStream) -> None:
         self._link = link
         self._following = following
 

@@ -19,14 +19,14 @@ from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.request_tracker import FORGET_TIMEOUT_S
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import check_timeout
-from quorate.core.group.wait_queue import ClaimId, Losable
+from quorate.core.group.wait_queue import ClaimId, ClaimLease
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
 from quorate.core.old_releases import Unsupported
-from quorate.hosts.client.connection import Link, log
+from quorate.hosts.client.connection import ClusterLink, log
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ NEWER_READS = {"kv_many": "kv.get_many", "kv_page_reverse": "kv.range(reverse=Tr
 class RemoteTransport:
     """The `GroupTransport` of a client."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: ClusterLink) -> None:
         self.link = link
         self.clock: Clock = SystemClock()
         self.scheduler = cast(Scheduler, link.loop)
@@ -111,7 +111,7 @@ class RemoteTransport:
     async def renew(self, leader: str, leases: list[int], timeout_s: float) -> Any:
         return await self.link.read("leases.renew", timeout_s, leases)
 
-    async def wait_granted(self, place: ClaimId, lease: Losable) -> int | None:
+    async def wait_granted(self, place: ClaimId, lease: ClaimLease) -> int | None:
         waiting = asyncio.ensure_future(wait_for(self.link, "group.granted", *place))
 
         def on_lost(why: str) -> None:

@@ -34,12 +34,12 @@ from quorate.core.raft.config import LOG_MAP_BYTES_MIN
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import TABLES, Journal
 from quorate.core.raft.state import Done
-from quorate.core.raft.state_adapter import MachineState, lmdb_state
+from quorate.core.raft.state_adapter import StateAdapter, lmdb_state
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.folder import make_folder
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.redo_engine import RedoEngine
-from quorate.core.storage.rollback_detection import Seal
+from quorate.core.storage.rollback_detection import RollbackDetector
 from quorate.core.storage.state_store import StateStore
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION
 from quorate.hosts.datadir.free_pages import rewrite_at_start
@@ -69,7 +69,7 @@ class DataFolder:
         WrongDataFolder, CorruptStorage, StorageFailed: The folder cannot be opened.
     """
 
-    _seal: Seal | None = None
+    _seal: RollbackDetector | None = None
     _guarded_up_to = COMMAND_VERSION
     """The versions up to this one need no further mark. A simulated folder needs none."""
 
@@ -106,13 +106,13 @@ class DataFolder:
             faults=faults,
         )
         try:
-            seal = self._seal = Seal(self.log)
+            seal = self._seal = RollbackDetector(self.log)
             keep_private(path)
             seal.renew(running=True)
             self.journal = Journal(self.log, folder_id=self.log.identity["folder"], mark=seal.mark)
             if seal.overwritten:  # the first release stored no mark that could differ
                 self.distrust(COPIED)
-            self.state: MachineState = lmdb_state(
+            self.state: StateAdapter = lmdb_state(
                 path,
                 cluster_id=settings.cluster,
                 generation=self.journal.generation,
@@ -206,7 +206,7 @@ class DataFolder:
 class StoreFolder:
     """The open `stores/log` and `stores/state` of a replica. Raises like `DataFolder`."""
 
-    _seal: Seal | None = None
+    _seal: RollbackDetector | None = None
 
     def __init__(
         self,
@@ -227,7 +227,7 @@ class StoreFolder:
         }
         self.log = RedoEngine(folder / "log", tables=LOG_TABLES, **how)
         try:
-            self._seal = Seal(self.log)
+            self._seal = RollbackDetector(self.log)
             self._seal.renew(running=True)
             self.mark = self._seal.mark
             self._engine = LmdbEngine(folder / "state", tables=STATE_TABLES, **how)

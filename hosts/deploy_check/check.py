@@ -14,7 +14,7 @@ from quorate.hosts.agents.runs.dry_run import dry_run
 from quorate.hosts.agents.runs.rows import RunRow
 from quorate.hosts.deploy_check.offline import NeedsCluster, OfflineActivation
 from quorate.hosts.deploy_check.snapshot import Snapshot
-from quorate.hosts.model.classes import AgentClass, Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, AgentClass, Classes
 
 REPLAY_TIMEOUT_S: Final = 30.0
 """For one run. Only real I/O between steps takes this long."""
@@ -60,7 +60,7 @@ class RunCheck:
         Raises:
             UsageError: A class cannot be imported, or a host would refuse it.
         """
-        self._classes = Classes(Base(Agent, AgentProxy))
+        self._classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self._given = [self._classes.register(cls) for cls in classes]
         self._activate = activate
 

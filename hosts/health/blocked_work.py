@@ -22,7 +22,7 @@ EXAMPLE_RUNS_MAX: Final = 3
 EXAMPLE_CLASSES_MAX: Final = 10
 
 
-class StalledWork:
+class BlockedWork:
     """Finds the stalled work for one host.
 
     A result is cached for longer the more rows it needed.

@@ -15,11 +15,11 @@ from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.old_releases import Unsupported
-from quorate.hosts.health.blocked_work import StalledWork
+from quorate.hosts.health.blocked_work import BlockedWork
 from quorate.hosts.health.client_registry import ClientRegistry
 from quorate.hosts.health.diagnosis import Findings, Report, evaluate
 from quorate.hosts.health.queues import QueueActivity
-from quorate.hosts.health.report import Census, Details, report_of
+from quorate.hosts.health.report import AgentCounts, DetailCollector, report_of
 from quorate.hosts.health.stop_check import ok_to_stop
 from quorate.hosts.runtime.runtime import Runtime
 
@@ -34,19 +34,19 @@ COPIES_WAIT_S: Final = 2.0
 """How long `ok_to_stop` waits for the store updates that are under way."""
 
 
-class Survey:
+class HealthCollector:
     """Makes and answers the health requests of one host. `status` is `Host.status`."""
 
     def __init__(self, runtime: Runtime, status: Callable[[], dict[str, Any]]) -> None:
         self._runtime = runtime
         self._status = status
         self._requests = runtime.group.requests
-        self._census = Census(runtime.group)
+        self._census = AgentCounts(runtime.group)
         parts = runtime.agents.parts
-        self.stalled = StalledWork(runtime.group, parts.hosts, parts.run_index)
+        self.stalled = BlockedWork(runtime.group, parts.hosts, parts.run_index)
         self.presence = ClientRegistry(runtime)
         self.queues = QueueActivity(runtime.group, runtime.queues, self.presence)
-        self._details = Details(runtime)
+        self._details = DetailCollector(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self._requests.handle(REPORT, self._on_asked)
         self._requests.handle(

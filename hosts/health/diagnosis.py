@@ -30,11 +30,11 @@ class Findings:
     older: dict[str, dict[str, Any]] = field(default_factory=dict[str, dict[str, Any]])
     """Hosts of a release without health reports, with their links if they returned them."""
     agents: dict[str, Any] | None = None
-    """See `Census.take`."""
+    """See `AgentCounts.take`."""
     are_all_drained: bool = False
     """Whether there are hosts that run agents, and all of them are drained."""
     stalled: dict[str, Any] | None = None
-    """See `StalledWork.find`."""
+    """See `BlockedWork.find`."""
     unserved: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
     """See `QueueActivity.unserved`."""
     tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])

@@ -86,7 +86,7 @@ LOAD_KEPT_S: Final = 1.0
 LOAD_STALE_S: Final = 60.0
 
 
-class Details:
+class DetailCollector:
     """Collects the details of one host. It measures load only on request, even without agents."""
 
     def __init__(self, runtime: Runtime) -> None:
@@ -178,7 +178,7 @@ KEPT_PER_PAGE_S: Final = 0.25
 NAMED_AGENTS_MAX: Final = 3
 
 
-class Census:
+class AgentCounts:
     """The agent counts of one host, with their cache."""
 
     def __init__(self, group: Group) -> None:

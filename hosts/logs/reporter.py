@@ -18,7 +18,7 @@ from quorate.hosts.logs.host_log import HostLog
 if TYPE_CHECKING:
     from quorate.core.group.leases import Leases
     from quorate.hosts.agents.engine import AgentEngine
-    from quorate.hosts.agents.health.watchdog import Blocked
+    from quorate.hosts.agents.health.watchdog import LoopStall
     from quorate.hosts.partition.partition import Partition
     from quorate.hosts.partition.view import PartitionEvent
     from quorate.hosts.stores.stores import Stores
@@ -53,7 +53,7 @@ class Reporter:
     def listen_to(
         self, partition: Partition, leases: Leases, stores: Stores, agents: AgentEngine
     ) -> None:
-        def on_blocked(blocked: Blocked) -> None:
+        def on_blocked(blocked: LoopStall) -> None:
             stores.keep_problem(str(blocked))
             self._tell("loop.blocked", str(blocked), same=(blocked.agent, blocked.method))
 

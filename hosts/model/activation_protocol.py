@@ -1,4 +1,4 @@
-"""`Holder`: the part of an activation that its turns, fence and state depend on.
+"""`ActivationProtocol`: the part of an activation that its turns, fence and state depend on.
 
 Modules below `activation/` use only this protocol, so tests can substitute it.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Protocol
 
 
-class Holder(Protocol):
+class ActivationProtocol(Protocol):
     """An activation, as its turns, its fence and its state see it."""
 
     @property

@@ -11,7 +11,7 @@ from copy import copy
 from typing import Generic, NamedTuple, TypeVar
 
 from quorate.core.errors import QuorateError
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.task_set import TaskSet
 
 K = TypeVar("K")
@@ -49,7 +49,7 @@ class Batcher(Generic[K, T, R]):
 
     def __init__(
         self,
-        loop: OwnLoop,
+        loop: LoopGuard,
         write: Callable[[K, list[T], float], Awaitable[Iterable[R]]],
         limits: BatchLimits,
     ) -> None:

@@ -134,7 +134,7 @@ class AgentClass:
 
 
 @dataclass(frozen=True, slots=True)
-class Base:
+class AgentBaseTypes:
     """The types against which agent classes are validated."""
 
     cls: type[AgentHooks]
@@ -150,7 +150,7 @@ def _names(cls: type[Any]) -> list[str]:
 class Classes:
     """The classes of one host. `listener()` is called after each new registration."""
 
-    def __init__(self, base: Base) -> None:
+    def __init__(self, base: AgentBaseTypes) -> None:
         self._base = base
         self._by_kind: dict[str, AgentClass] = {}
         """By current and by former kind."""
@@ -292,7 +292,7 @@ def _same(one: type[Any], other: type[Any]) -> bool:
     return (one.__module__, one.__qualname__) == (other.__module__, other.__qualname__)
 
 
-def inspect_class(cls: object, base: Base) -> AgentClass:
+def inspect_class(cls: object, base: AgentBaseTypes) -> AgentClass:
     """Validate a class and build its method table. Raises `UsageError`."""
     if not (inspect.isclass(cls) and issubclass(cls, base.cls)) or cls is base.cls:
         raise UsageError(f"{cls!r} is not a subclass of quorate.Agent")

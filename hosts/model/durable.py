@@ -76,7 +76,7 @@ def fitting_id(text: str) -> str:
     return text if fits else blake2b(data, digest_size=20).hexdigest()
 
 
-class Starts(Protocol):
+class RunStarter(Protocol):
     """The host service that starts the runs of durable methods."""
 
     async def begin(
@@ -142,7 +142,7 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
     @wraps(method)
     async def begin(agent: Any, *args: Any, **kwargs: Any) -> None:
         turn: Any = current_turn.get()
-        message, runs = turn.message, cast(Starts, turn.activation.host.services.runs)
+        message, runs = turn.message, cast(RunStarter, turn.activation.host.services.runs)
         check_durable(agent.name, method.__name__)
         options: dict[str, Any] = message.options or {}
         asked = options.get("request_id", "")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.core.errors import Fenced
-from quorate.hosts.model.activation_protocol import Holder
+from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 
 class Fence:
@@ -16,7 +16,7 @@ class Fence:
 
     __slots__ = ("_activation",)
 
-    def __init__(self, activation: Holder) -> None:
+    def __init__(self, activation: ActivationProtocol) -> None:
         self._activation = activation
 
     @property

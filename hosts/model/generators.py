@@ -18,7 +18,7 @@ STREAM = "stream"
 """The option of a streaming ask. Its value is the number of items that were already read."""
 
 
-class Pieces(Protocol):
+class StreamChannel(Protocol):
     """The channel to the reader: the `origin` of an ask with `STREAM`."""
 
     async def put(self, piece: object, turn: Turn, /) -> None:
@@ -36,7 +36,7 @@ def in_pieces(
         turn = current_turn.get()
         assert turn is not None
         reads = turn.message.options is not None and STREAM in turn.message.options
-        stream = cast(Pieces, turn.message.origin) if reads else None
+        stream = cast(StreamChannel, turn.message.origin) if reads else None
         count = 0
         async with aclosing(method(agent, *args, **kwargs)) as pieces:
             async for piece in pieces:

@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from typing import Any, Protocol
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.model.activation_protocol import Holder
+from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.message import Message
 
 Mark = list[Any]
@@ -49,7 +49,7 @@ class Turn:
     )
 
     def __init__(
-        self, activation: Holder, message: Message, started_at: float, *, shared: bool
+        self, activation: ActivationProtocol, message: Message, started_at: float, *, shared: bool
     ) -> None:
         self.activation = activation
         self.message = message

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from quorate.hosts.model.validation import encoded
 from quorate.hosts.queues.capacity import Capacity
-from quorate.hosts.queues.handler_runner import How, Limits, ReportingStage
+from quorate.hosts.queues.handler_runner import Limits, ReportingStage, Verdict
 from quorate.hosts.queues.job import Job
 from quorate.hosts.queues.queue import Queue
 
-Handler = Callable[[Job[Any]], Awaitable[How]]
+Handler = Callable[[Job[Any]], Awaitable[Verdict]]
 UNTIL_REPORTED_S: Final = 365 * 86400.0
 """The grace period: a cancelled call keeps the jobs that its handlers have."""
 

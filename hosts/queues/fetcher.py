@@ -21,7 +21,7 @@ from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.isolation import Isolation, IsolationSlot
-from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source, Turn, size_of
+from quorate.hosts.queues.reports import CALL_S, Report, Source, Turn, View, size_of
 
 T = TypeVar("T")
 LAST_CALL_S: Final = 1.0
@@ -42,8 +42,8 @@ class Process(Protocol):
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]: ...
     def send(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
-    ) -> Awaitable[list[Shown]]: ...
-    async def exchange(self, queue: str, reports: Sequence[Report], take: Take) -> list[Shown]: ...
+    ) -> Awaitable[list[View]]: ...
+    async def exchange(self, queue: str, reports: Sequence[Report], take: Take) -> list[View]: ...
     def hand_back(
         self, queue: str, jobs: Sequence[Any], place: IsolationSlot | None = None
     ) -> object: ...
@@ -72,7 +72,7 @@ class JobFetcher:
         self._capacity = capacity
         self._workers, self._queue, self._terms, self._on_idle = workers, queue, terms, on_idle
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[asyncio.Future[Shown | None], object] = {}
+        self._waiting: dict[asyncio.Future[View | None], object] = {}
         """With a capacity, each value is the task that waits."""
         self._unsent: deque[tuple[Report, IsolationSlot]] = deque()
         self._confirmed: asyncio.Future[None] | None = None
@@ -88,9 +88,9 @@ class JobFetcher:
         self._task = self._loop.create_task(self._run(), name=f"queue {queue}")
         self._task.add_done_callback(self._end)  # in case it is cancelled before it starts
 
-    async def next(self) -> Shown | None:
+    async def next(self) -> View | None:
         """Wait for a job. Return None if this process may not start jobs now."""
-        job: asyncio.Future[Shown | None] = self._loop.create_future()
+        job: asyncio.Future[View | None] = self._loop.create_future()
         if not self._waiting:
             self.wake()
         self._waiting[job] = slot = self._capacity and asyncio.current_task()
@@ -218,7 +218,7 @@ class JobFetcher:
             await asyncio.sleep(HEAD_START_S)
         return result
 
-    def _accept(self, jobs: list[Shown]) -> None:
+    def _accept(self, jobs: list[View]) -> None:
         """Start offered jobs at once. Their confirmation follows."""
         reservation, token = self._workers.isolation.enter(is_suspect=False), jobs[0]["token"]
         self._terms, self._is_listed = self._terms._replace(revision=token), True
@@ -292,7 +292,7 @@ class JobFetcher:
         self._is_listed = len(jobs) < count
         self._hand_out(jobs, reservation, sent_at)
 
-    def _hand_out(self, jobs: list[Shown], reservation: IsolationSlot | None, since: float) -> None:
+    def _hand_out(self, jobs: list[View], reservation: IsolationSlot | None, since: float) -> None:
         """Hand out ordinary jobs first, so that a suspect sees them but not `reservation`."""
         pairs = list(
             zip((future for future in self._waiting if not future.done()), jobs, strict=False)

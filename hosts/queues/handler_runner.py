@@ -29,7 +29,7 @@ from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
-from quorate.hosts.queues.reports import Shown
+from quorate.hosts.queues.reports import View
 from quorate.hosts.queues.retries import with_retries
 
 log = logging.getLogger("quorate.queues")
@@ -44,7 +44,7 @@ OFFER_TTL_MAX_S: Final = 30.0
 """A worker with a longer `ttl` gets no offers, because a frozen one would hold them that long."""
 SCRIPT_MODULES: Final = ("__main__", "__mp_main__")
 """The names of a module that runs as a script. Other processes import it under its real name."""
-How = tuple[Verb, Any]
+Verdict = tuple[Verb, Any]
 _Job: Final[type[Job[Any]]] = Job
 """`Job[Any](...)` would cost several times as much."""
 _UNTRACED: Final = nullcontext()
@@ -207,7 +207,11 @@ class Worker:
             await asyncio.wait([reported])
 
     async def _outlast(
-        self, job: Job[Any], how: How, threads: list[asyncio.Future[None]], me: asyncio.Task[Any]
+        self,
+        job: Job[Any],
+        how: Verdict,
+        threads: list[asyncio.Future[None]],
+        me: asyncio.Task[Any],
     ) -> None:
         """Report an attempt whose threads are still running, and wait for them."""
         with suppress(JobLost):
@@ -222,8 +226,8 @@ class Worker:
             await asyncio.wait(threads)
 
     async def _do_large(
-        self, job: Job[Any], stage: Stage, shown: Shown
-    ) -> tuple[How, list[asyncio.Future[None]]]:
+        self, job: Job[Any], stage: Stage, shown: View
+    ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Like `_do`, for a job whose value must be loaded first."""
         try:
             with self._renewing(job, stage):
@@ -234,7 +238,7 @@ class Worker:
             return ("release", None), []
         return await self._do(_Job(self._home, shown), stage, shown.get("on", ""))
 
-    async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> How:
+    async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
         transport, what = (
             self._home.transport,
@@ -260,7 +264,7 @@ class Worker:
 
     async def _do(
         self, job: Job[Any], stage: Stage, on: str
-    ) -> tuple[How, list[asyncio.Future[None]]]:
+    ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
             value = job if type(stage) is ReportingStage else stage.read(job.value)
@@ -329,7 +333,7 @@ class Worker:
                 await asyncio.sleep(self._limits.ttl_s / 3)
         attempt.end()
 
-    def _decline(self, job: Job[Any], error: Exception) -> How:
+    def _decline(self, job: Job[Any], error: Exception) -> Verdict:
         why = _text(error)
         if not self._has_declined:
             self._has_declined = True
@@ -352,7 +356,7 @@ async def _call_within(timeout_s: float, fn: Callable[[Any], Any], value: Any) -
         raise Timeout(f"it took longer than {timeout_s:g} s") from error
 
 
-def _outcome(job: Job[Any], stage: Stage, stored_on: str, work: asyncio.Future[Any]) -> How:
+def _outcome(job: Job[Any], stage: Stage, stored_on: str, work: asyncio.Future[Any]) -> Verdict:
     """Return the report of a handler that ended by itself."""
     error = asyncio.CancelledError("it cancelled itself") if work.cancelled() else work.exception()
     if error is None:
@@ -382,14 +386,14 @@ def _is_named(kind: type, name: str) -> bool:
     )
 
 
-def _interrupted(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> How:
+def _interrupted(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> Verdict:
     """Return the report of a handler that was cancelled. It may have finished all the same."""
     if work.done() and not work.cancelled() and work.exception() is None:
         return _result(job, stage, work.result())
     return "release", 0
 
 
-def _result(job: Job[Any], stage: Stage, result: Any) -> How:
+def _result(job: Job[Any], stage: Stage, result: Any) -> Verdict:
     if type(stage) is ReportingStage:
         verb, result = result
         if verb != "finish":

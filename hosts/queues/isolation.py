@@ -9,7 +9,7 @@ import asyncio
 import math
 from contextlib import suppress
 
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 
 
 class IsolationSlot:
@@ -27,7 +27,7 @@ class IsolationSlot:
 class Isolation:
     """The jobs of one host or client."""
 
-    def __init__(self, suspects: Suspects) -> None:
+    def __init__(self, suspects: CrashIsolation) -> None:
         self.suspects = suspects
         self._places: set[IsolationSlot] = set()
         self._suspect: IsolationSlot | None = None

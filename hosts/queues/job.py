@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
     from quorate.core.machine.jobs.job_rows import Verb
     from quorate.hosts.queues.jobs import Jobs
-    from quorate.hosts.queues.reports import Shown
+    from quorate.hosts.queues.reports import View
 
 T = TypeVar("T")
 
@@ -38,18 +38,18 @@ class QueueRef(NamedTuple):
             return data
         return await self.transport.large.upload(data, change.get("timeout"), change.get("retry"))
 
-    async def with_value(self, shown: Shown, timeout: float | None = None) -> Shown:
+    async def with_value(self, shown: View, timeout: float | None = None) -> View:
         """Return a job with its large value, if it has one. Raises `Collected`, `Unavailable`."""
         return shown | {"data": await self.transport.large.load(shown["data"], timeout)}
 
-    async def wait_for_value(self, shown: Shown) -> Shown:
+    async def wait_for_value(self, shown: View) -> View:
         """Like `with_value`, but wait while the cluster is unavailable."""
         what = f"loading a large job of queue {self.name!r}"
         return await with_retries(self.transport.error_log, what, partial(self.with_value, shown))
 
     async def current(
-        self, read: Callable[[], Awaitable[Shown]], load: Callable[[Shown], Awaitable[Shown]]
-    ) -> Shown:
+        self, read: Callable[[], Awaitable[View]], load: Callable[[View], Awaitable[View]]
+    ) -> View:
         """Read a job and load its value. Start again if the value was replaced meanwhile."""
         shown = await read()
         while is_reference(reference := shown["data"]):
@@ -89,7 +89,7 @@ class Job(Awaitable[Any], Generic[T]):
         ```
     """
 
-    def __init__(self, home: QueueRef, shown: Shown) -> None:
+    def __init__(self, home: QueueRef, shown: View) -> None:
         self._home = home
         self._data: bytes = shown["data"]
         self._taken = False

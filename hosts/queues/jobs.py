@@ -31,9 +31,9 @@ from quorate.core.pagination import Budget
 from quorate.hosts.model.batching import Batcher, BatchLimits
 from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.legacy import JobsMoved, OldWrites
-from quorate.hosts.queues.legacy_workers import OldWorkers
-from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Shown, size_of
+from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
+from quorate.hosts.queues.legacy_workers import LegacyWorkers
+from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, View, size_of
 from quorate.hosts.queues.retries import with_retries
 from quorate.hosts.queues.waits import Waits
 from quorate.hosts.queues.workers import Workers
@@ -57,7 +57,7 @@ BatchKey = tuple[str, int]
 PLAIN: Final = PutOptions("normal", 0, None)[:-1]
 Put = tuple[NewJob, dict[str, Any] | None]
 """A job, and the options that its handle declares."""
-NotAdded = Shown | Literal["full"]
+NotAdded = View | Literal["full"]
 """Why a put added no job: the stored job with its ID, or that the queue had no room."""
 
 
@@ -70,7 +70,7 @@ class Jobs:
     def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
         self._new = Writes(group)
-        self._old = OldWrites(group)
+        self._old = LegacyWrites(group)
         self._waits = Waits(group, self, is_up)
         self._is_switched = False
         """Whether the waiting callers have been told that the job commands are in use."""
@@ -79,7 +79,7 @@ class Jobs:
         self._gathered: dict[str, Any] | None = None
         self.turn = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
-        self.old_workers = OldWorkers(group, self.workers, self._waits)
+        self.old_workers = LegacyWorkers(group, self.workers, self._waits)
 
     # --- the two ways to write --------------------------------------------------------------------
 
@@ -167,7 +167,7 @@ class Jobs:
 
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
-    ) -> Shown | None:
+    ) -> View | None:
         """Add a job, or return the stored one if the ID is known. Raises `Overloaded`.
 
         The queue's name, the ID and the size must be valid.
@@ -187,7 +187,7 @@ class Jobs:
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
-    ) -> tuple[int, list[Shown]]:
+    ) -> tuple[int, list[View]]:
         """Add jobs as in `put`, with one command.
 
         Returns:
@@ -238,14 +238,14 @@ class Jobs:
 
     # --- taking and finishing ---------------------------------------------------------------------
 
-    def offered(self, queue: str, waiter: Waiter) -> list[Shown]:
+    def offered(self, queue: str, waiter: Waiter) -> list[View]:
         """Return the jobs of an offer that a worker may start without asking the cluster."""
         # A host that is catching up does not know whether an old offer has expired since.
         since_ms = self._group.time.now_ms() - waiter.ttl_ms / 3
         taken = self._taken(queue, waiter.offered, waiter.taker)
         return [job for row, job in taken if row.renewed_ms > since_ms]
 
-    def _taken(self, queue: str, ids: Sequence[str], taker: int) -> Iterator[tuple[JobRow, Shown]]:
+    def _taken(self, queue: str, ids: Sequence[str], taker: int) -> Iterator[tuple[JobRow, View]]:
         """Iterate over those of the jobs that are still running for `taker`."""
         stored, on = self._group.machine.jobs, None
         for id_ in ids:
@@ -257,7 +257,7 @@ class Jobs:
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
-    ) -> list[Shown]:
+    ) -> list[View]:
         """Apply valid reports, ignoring those that come too late, and then take jobs.
 
         Raises:
@@ -283,7 +283,7 @@ class Jobs:
         ids = await self._write(left_s, write)
         if take is None or not ids:
             return []
-        jobs, missed, now_ms = list[Shown](), list[Report](), self._group.time.now_ms()
+        jobs, missed, now_ms = list[View](), list[Report](), self._group.time.now_ms()
         for row, job in self._taken(queue, ids, take.taker):
             if 0 < row.expires_ms <= now_ms and not row.stage and not row.failures:
                 missed.append((job["id"], row.token, "release", None))  # it expired meanwhile
@@ -320,8 +320,8 @@ class Jobs:
 
     # --- inspection and administration ------------------------------------------------------------
 
-    def _shown(self, queue: str, id_: str, row: JobRow, data: bytes) -> Shown:
-        shown: Shown = {
+    def _shown(self, queue: str, id_: str, row: JobRow, data: bytes) -> View:
+        shown: View = {
             "id": id_,
             "status": row.status,
             "stage": row.stage,
@@ -347,7 +347,7 @@ class Jobs:
             return JobRow(0, 0, key=options[3] if options else ""), data
         return stored
 
-    async def get(self, left_s: float, queue: str, id_: str) -> Shown:
+    async def get(self, left_s: float, queue: str, id_: str) -> View:
         """Return a job with a linearizable read. Raises `NotFound`."""
         machine = await self._group.read_point("linearizable", left_s)
         if (stored := self._find(checks.name(queue), checks.job_id(id_))) is None:
@@ -355,7 +355,7 @@ class Jobs:
         on = machine.jobs.rules(queue).of_stage(stored[0].stage).on
         return self._shown(queue, id_, *stored) | {"on": on}
 
-    async def ended(self, queue: str, id_: str) -> Shown:
+    async def ended(self, queue: str, id_: str) -> View:
         """Wait until a job is done or dead-lettered, and return it. Raises `NotFound`."""
         group = self._group
         group.check_running()
@@ -414,9 +414,9 @@ class Jobs:
 
     async def page(
         self, left_s: float, queue: str, status: str, after: str, limit: int
-    ) -> tuple[list[Shown], str | None]:
+    ) -> tuple[list[View], str | None]:
         """Return a page of jobs in ID order, and the cursor of the next page."""
-        queue, jobs, budget = checks.name(queue), list[Shown](), Budget(limit, PAGE_BYTES)
+        queue, jobs, budget = checks.name(queue), list[View](), Budget(limit, PAGE_BYTES)
         checks.listing(status, limit)
         group = self._group
         await group.read_point("linearizable", left_s)

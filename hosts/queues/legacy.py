@@ -156,7 +156,7 @@ class JobsMoved(NotCommitted):
     """The group has switched to the job commands."""
 
 
-class OldWrites(Writes):
+class LegacyWrites(Writes):
     """See `Writes`. There are no keys, no expiry and no `purge`."""
 
     def __init__(self, group: Group) -> None:

@@ -15,7 +15,7 @@ from quorate.core.group.group import Group
 from quorate.core.machine.jobs.job_commands import CONFIRM_NONE, Take
 from quorate.core.machine.large_values import is_reference
 from quorate.core.tasks import shield
-from quorate.hosts.queues.reports import Shown
+from quorate.hosts.queues.reports import View
 from quorate.hosts.queues.waits import Waits
 from quorate.hosts.queues.workers import Workers
 
@@ -23,7 +23,7 @@ RETRY_S: Final = 0.25
 """The backoff after a take has failed, for example because another worker was first."""
 
 
-class OldWorkers:
+class LegacyWorkers:
     """Serves the takes of the old workers that are connected to one host."""
 
     def __init__(self, group: Group, workers: Workers, waits: Waits) -> None:
@@ -31,7 +31,7 @@ class OldWorkers:
         self._searches = WeakValueDictionary[tuple[str, int], asyncio.Lock]()
         """One search at a time for each queue and stage, because all would find the same job."""
 
-    async def take(self, queue: str, stage: int, ttl_s: float) -> Shown:
+    async def take(self, queue: str, stage: int, ttl_s: float) -> View:
         """Wait for a job whose value is not large, and take it. The queue's name must be valid."""
         workers = self._workers
         terms = workers.terms(stage, ttl_s, CONFIRM_NONE)
@@ -44,7 +44,7 @@ class OldWorkers:
                     return job
                 await shield(workers.hand_back(queue, [job]))  # it has just reached the front
 
-    async def _take_after_large(self, queue: str, terms: Take) -> Shown | None:
+    async def _take_after_large(self, queue: str, terms: Take) -> View | None:
         """Take the first small job. Return None as soon as no large job is at the front."""
         group = self._group
         while True:

@@ -36,7 +36,7 @@ class Maintenance(LeaderTask):
     def __init__(self, context: AgentContext, jobs: Jobs) -> None:
         super().__init__(context, "queue maintenance")
         self._jobs = jobs
-        self._takes = Countdown(self._group)
+        self._takes = TakeExpiry(self._group)
 
     def on_beat(self) -> None:
         # Followers note this too, because a slow period often ends with a new leader.
@@ -80,7 +80,7 @@ class Maintenance(LeaderTask):
             await writes.expire(CALL_S, takes)
 
 
-class Countdown:
+class TakeExpiry:
     """Finds the takes that have expired, a page at a time."""
 
     def __init__(self, group: Group) -> None:

@@ -24,7 +24,7 @@ from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
-from quorate.hosts.queues.reports import CALL_S, PutOptions, Shown
+from quorate.hosts.queues.reports import CALL_S, PutOptions, View
 from quorate.hosts.queues.writes import read_job, size_of_job
 
 if TYPE_CHECKING:
@@ -123,7 +123,7 @@ class JobOutbox(LeaderTask):
         options = await self._jobs.options_for_outbox(left_s, how)
         if self._room(home.name) < len(values):
             raise checks.full(home.name)
-        shown: list[Shown] = [{"id": self._id(), "data": one, "key": how.key} for one in values]
+        shown: list[View] = [{"id": self._id(), "data": one, "key": how.key} for one in values]
         rows = [
             (outbox_key(home.name, one["id"]), codec.dumps([data, options]))
             for one, data in zip(shown, stored, strict=True)
@@ -212,7 +212,7 @@ class JobOutbox(LeaderTask):
 class _TurnJob(Job[T]):
     """A job that exists only once its turn has committed."""
 
-    def __init__(self, home: QueueRef, shown: Shown, turn: Turn) -> None:
+    def __init__(self, home: QueueRef, shown: View, turn: Turn) -> None:
         super().__init__(home, shown)
         self._turn = turn
 

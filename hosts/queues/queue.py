@@ -31,7 +31,7 @@ from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
-from quorate.hosts.queues.reports import PutOptions, Shown, chunks, put_outcome
+from quorate.hosts.queues.reports import PutOptions, View, chunks, put_outcome
 from quorate.hosts.queues.retries import with_retries
 
 if TYPE_CHECKING:
@@ -205,7 +205,7 @@ class Queue(Generic[T]):
             error.request_id = id_
             raise
 
-    async def _stored_job(self, shown: Shown, timeout: float | None) -> Job[T]:
+    async def _stored_job(self, shown: View, timeout: float | None) -> Job[T]:
         """Return the job that a put found, and fetch its value if the answer did not have it."""
         if "data" in shown and not is_reference(shown["data"]):
             return Job(self._home, shown)
@@ -277,7 +277,7 @@ class Queue(Generic[T]):
             (id_, data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change))
             for id_, data in jobs
         ]
-        unsent, added, known = chunks(stored, how), 0, dict[str, Shown]()
+        unsent, added, known = chunks(stored, how), 0, dict[str, View]()
 
         async def attempt(left_s: float) -> None:
             nonlocal added
@@ -548,7 +548,7 @@ async def declare_for_http(queue: Queue[T], timeout_s: float) -> None:
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
-async def _load_taken(home: QueueRef, shown: Shown) -> Shown:
+async def _load_taken(home: QueueRef, shown: View) -> View:
     """Load the large value of a job that was just taken. Hand the job back if that fails."""
     try:
         return await home.wait_for_value(shown)

@@ -12,14 +12,14 @@ from quorate.core.machine.jobs.job_rows import Verb
 CALL_S: Final = 5.0
 """The timeout of one attempt of a request that has no deadline."""
 
-Shown = dict[str, Any]
+View = dict[str, Any]
 """id, status, stage, token, failures, errors, carried, and `data`: the encoded value or result,
 or the reference to a large one.
-Hosts of this release add the key, if any, and the `on` of the job's `Rules`. For a job whose worker
-has died before they add deaths, is_suspect and revision."""
+Hosts of this release add the key, if any, and the `on` of the job's `QueueRules`. For a job whose
+worker has died before they add deaths, is_suspect and revision."""
 Report = tuple[str, int, Verb, Any]
 """The job's ID, its token, the verb, and what comes with the verb."""
-Turn = int | list[Shown]
+Turn = int | list[View]
 """The mode of the take that a waiter should send, or the jobs that a put has offered to it."""
 ITEM_BYTES: Final = 2400
 """An upper bound on the size of a report without its result."""
@@ -48,11 +48,11 @@ class Source(Protocol):
     def turn(self, queue: str, stage: int, waiter: int) -> Awaitable[Turn]: ...
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
-    ) -> list[Shown]: ...
+    ) -> list[View]: ...
     async def settle(
         self, left_s: float, queue: str, id_: str, token: int, how: tuple[Verb, Any]
     ) -> None: ...
-    async def get(self, left_s: float, queue: str, id_: str) -> Shown: ...
+    async def get(self, left_s: float, queue: str, id_: str) -> View: ...
 
 
 def size_of(report: Report) -> int:
@@ -61,7 +61,7 @@ def size_of(report: Report) -> int:
     return 32 + 4 * len(report[0]) + (len(payload) if type(payload) is bytes else ITEM_BYTES)
 
 
-def put_outcome(answer: int | tuple[int, list[Shown]]) -> tuple[int, list[Shown]]:
+def put_outcome(answer: int | tuple[int, list[View]]) -> tuple[int, list[View]]:
     """Return the result of `Jobs.put_many`. A client gets only the count if no ID was known."""
     return (answer, []) if isinstance(answer, int) else answer
 

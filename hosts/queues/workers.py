@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from quorate.core.errors import NotFound, QuorateError, Stopped, Unavailable
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb, unset_options
@@ -22,7 +22,7 @@ from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.consumers import ConsumerRegistry
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.isolation import Isolation, IsolationSlot
-from quorate.hosts.queues.reports import CALL_S, Report, Shown, Source
+from quorate.hosts.queues.reports import CALL_S, Report, Source, View
 from quorate.hosts.queues.retries import with_retries
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class WorkerHandle(Protocol):
     def interrupt(self) -> None: ...
 
 
-class _Held(NamedTuple):
+class _HeldJob(NamedTuple):
     place: IsolationSlot
     ttl_s: float
     expiry: asyncio.TimerHandle
@@ -60,16 +60,16 @@ class Workers:
     """Takes jobs for one host or client, and drains its workers at shutdown."""
 
     def __init__(
-        self, transport: GroupTransport, source: Source, suspects: Suspects | None = None
+        self, transport: GroupTransport, source: Source, suspects: CrashIsolation | None = None
     ) -> None:
         self._transport, self.source = transport, source
         self.roster = ConsumerRegistry(transport.clock.monotonic)
-        self.isolation = Isolation(suspects or Suspects())
+        self.isolation = Isolation(suspects or CrashIsolation())
         self._feeds: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
         """By queue, the options of the handles that are taking jobs."""
         self._running: dict[WorkerHandle, None] = {}
-        self._held: dict[tuple[str, str, int], _Held] = {}
+        self._held: dict[tuple[str, str, int], _HeldJob] = {}
         """The jobs that `take()` gave to the program, by queue, ID and token."""
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._is_active = asyncio.Event()
@@ -154,7 +154,7 @@ class Workers:
         *,
         wait: bool = True,
         capacity: Capacity | None = None,
-    ) -> tuple[Shown, IsolationSlot] | None:
+    ) -> tuple[View, IsolationSlot] | None:
         """Take a job for this process.
 
         Args:
@@ -195,8 +195,8 @@ class Workers:
                 return admitted, place
 
     async def _admit(
-        self, queue: str, terms: Take, job: Shown, place: IsolationSlot, alone_s: float
-    ) -> Shown | None:
+        self, queue: str, terms: Take, job: View, place: IsolationSlot, alone_s: float
+    ) -> View | None:
         """Isolate a job whose worker has died before, and only then let its attempt count.
 
         The job is handed back while it has to wait. Returns None if it went elsewhere meanwhile.
@@ -222,14 +222,14 @@ class Workers:
         isolation.start(place, alone_s)
         return await self.take_now(queue, named._replace(revision=now["revision"]))
 
-    async def _still_waiting(self, queue: str, job: Shown) -> Shown | None:
+    async def _still_waiting(self, queue: str, job: View) -> View | None:
         with suppress(NotFound, Unavailable):
             now = await self.source.get(CALL_S, queue, job["id"])
             if (now["status"], now.get("deaths")) == ("waiting", job["deaths"]):
                 return now
         return None
 
-    async def take_now(self, queue: str, terms: Take) -> Shown | None:
+    async def take_now(self, queue: str, terms: Take) -> View | None:
         """Take one job without waiting for a turn, or return None if none is ready."""
         take = terms._replace(taker=self.new_id(), waiter=0)
         # In its own task, so that a job that arrives after a cancellation is handed back.
@@ -243,7 +243,7 @@ class Workers:
         finally:
             coming.leave()
 
-    async def take_by_hand(self, queue: str, ttl_s: float, *, wait: bool = True) -> Shown | None:
+    async def take_by_hand(self, queue: str, ttl_s: float, *, wait: bool = True) -> View | None:
         """Take a job that the program ends itself. `drain` hands it back."""
         sigterm.protect(self)
         terms, alone_s = self.terms(0, ttl_s), ttl_s * BY_HAND_ALONE_RATIO
@@ -257,7 +257,7 @@ class Workers:
 
     async def take_for_other(
         self, queue: str, stage: int, ttl_s: float, *, confirm: bool = False, wait: bool = True
-    ) -> Shown | None:
+    ) -> View | None:
         """Take a job for a process that asks over HTTP."""
         how = job_commands.CONFIRM_ALL if confirm else job_commands.CONFIRM_NONE
         queue, terms = checks.name(queue), self.terms(checks.stage(stage), ttl_s, how)
@@ -265,13 +265,13 @@ class Workers:
 
     async def exchange(
         self, queue: str, reports: Sequence[Report], take: Take, *, insists: bool = False
-    ) -> list[Shown]:
+    ) -> list[View]:
         """Send reports and a take until the cluster answers, and return the jobs taken.
 
         After an error, the take only recovers what it may have taken, unless it `insists`.
         """
 
-        async def attempt() -> list[Shown]:
+        async def attempt() -> list[View]:
             nonlocal take
             while True:
                 # Mark the take before it is sent: an error leaves open whether it got jobs.
@@ -286,7 +286,7 @@ class Workers:
 
     def send(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
-    ) -> Awaitable[list[Shown]]:
+    ) -> Awaitable[list[View]]:
         """Make one attempt of an `exchange`."""
         self._check_open()
         declared: dict[str, Any] = {}
@@ -302,9 +302,7 @@ class Workers:
         """Release jobs that were not started, and then leave `place`."""
         return self.spawn(self._release(queue, jobs, place))
 
-    async def _release(
-        self, queue: str, jobs: Sequence[Shown], place: IsolationSlot | None
-    ) -> None:
+    async def _release(self, queue: str, jobs: Sequence[View], place: IsolationSlot | None) -> None:
         reports: list[Report] = [(job["id"], job["token"], "release", None) for job in jobs]
         try:
             await with_retries(
@@ -316,7 +314,7 @@ class Workers:
             if place is not None:
                 place.leave()
 
-    async def _hand_back_later(self, queue: str, taking: asyncio.Task[list[Shown]]) -> None:
+    async def _hand_back_later(self, queue: str, taking: asyncio.Task[list[View]]) -> None:
         with suppress(QuorateError):
             if jobs := await taking:
                 await self._release(queue, jobs, None)
@@ -334,7 +332,7 @@ class Workers:
 
     def _hold(self, key: tuple[str, str, int], place: IsolationSlot, ttl_s: float) -> None:
         expiry = asyncio.get_running_loop().call_later(ttl_s, self.on_settled, *key, "release")
-        self._held[key] = _Held(place, ttl_s, expiry)
+        self._held[key] = _HeldJob(place, ttl_s, expiry)
 
     def on_settled(self, queue: str, id_: str, token: int, verb: Verb) -> None:
         """Record that the program ended or extended a job of `take()`."""

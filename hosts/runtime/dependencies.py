@@ -15,7 +15,7 @@ from typing import Protocol
 
 from quorate.core.clock import Clock, SystemClock, fresh_random
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
-from quorate.core.wire.links import OpenLinks
+from quorate.core.wire.links import LinksFactory
 from quorate.core.wire.mesh import Mesh
 from quorate.hosts.agents.placement.load import SystemProbe
 from quorate.hosts.backup.copies import Copies, OpenStores
@@ -37,7 +37,7 @@ class HostDependencies:
     clock: Clock = field(default_factory=SystemClock)
     rng: random.Random = field(default_factory=fresh_random)
     fresh_bytes: Callable[[int], bytes] = os.urandom
-    open_mesh: OpenLinks = Mesh
+    open_mesh: LinksFactory = Mesh
     open_folder: Callable[..., DataFolder] = DataFolder
     """Takes the same arguments as `DataFolder`."""
     make_copies: Callable[[DataFolder, OpenStores], Copies] = Copies

@@ -21,7 +21,7 @@ from quorate.core.group.guards.guards import Guards
 from quorate.core.group.kv import KV
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.leases import Leases
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.registry import Registry
 from quorate.core.group.request_id_expiry import RequestIdExpiry
 from quorate.core.group.rpc import URGENT
@@ -110,7 +110,7 @@ class Runtime(Hooks):
         if settings.restored:
             folder.distrust(RESTORED)
         self.configuration = Configuration()
-        self.own_loop = OwnLoop(loop, f"host {host_id!r}")
+        self.own_loop = LoopGuard(loop, f"host {host_id!r}")
         self.changes = AppliedSignal(self.own_loop.create_future)
         """Notified when the leader or the members change."""
         self.driver: RaftDriver | None = None

@@ -29,7 +29,7 @@ from quorate.hosts.stalls.heartbeat_thread import HeartbeatThread
 STANDS: Final = "stands"
 
 
-class StandingHost(Protocol):
+class MonitoredHost(Protocol):
     """The parts of a `Runtime` that the monitor uses."""
 
     host_id: str
@@ -49,7 +49,7 @@ class StandingHost(Protocol):
 class StallMonitor:
     """The stall handling of one host."""
 
-    def __init__(self, host: StandingHost) -> None:
+    def __init__(self, host: MonitoredHost) -> None:
         self._host = host
         self._heartbeat_thread: HeartbeatThread | None = None
         self._watchdog: Watchdog | None = None

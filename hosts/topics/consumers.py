@@ -1,7 +1,7 @@
 """The members of one consumer group in one process, which is a host or a client.
 
 Members only record here what they want and how their messages ended. A subclass commits that in
-rounds: `GroupConsumer` on a host, and `RemoteShare` on a client.
+rounds: `GroupConsumer` on a host, and `RemoteGroupConsumer` on a client.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Final, Protocol
 
 from quorate.core.errors import Compacted, QuorateError
-from quorate.core.group.crash_isolation import Suspects
+from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.group.signal import AppliedSignal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
@@ -62,7 +62,7 @@ class Process:
     """
 
     def __init__(
-        self, transport: GroupTransport, loop: asyncio.AbstractEventLoop, apart: Suspects
+        self, transport: GroupTransport, loop: asyncio.AbstractEventLoop, apart: CrashIsolation
     ) -> None:
         self.transport, self.loop, self.apart = transport, loop, apart
         self.suspects: dict[str, tuple[int, float]] = {}

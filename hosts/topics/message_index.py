@@ -22,7 +22,7 @@ from quorate.core.tuples import maker
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.group_index import GroupIndex
-from quorate.hosts.topics.subjects import Subjects
+from quorate.hosts.topics.subjects import SubjectIndex
 
 PAGE_ROWS_MIN: Final = 8
 PAGE_ROWS_MAX: Final = 64
@@ -90,7 +90,7 @@ class Log:
         self.entries: list[Entry] = []
         self.size_bytes = 0
         self.floor: int = rows.get(self._group.machine, rows.key_of(rows.FLOOR, topic), 0)
-        self.waiters = Subjects[Waiter]()
+        self.waiters = SubjectIndex[Waiter]()
         self.used_at = 0.0
 
     @property

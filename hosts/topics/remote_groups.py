@@ -20,7 +20,7 @@ from typing import Final, NamedTuple, TypedDict
 
 from quorate.core import codec
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
-from quorate.core.group.crash_isolation import TIMER_SLACK_S, Suspects
+from quorate.core.group.crash_isolation import TIMER_SLACK_S, CrashIsolation
 from quorate.core.group.signal import AppliedSignal
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
@@ -87,7 +87,7 @@ def failed_of(position: int, failure: Failure) -> Failed:
     return position, failure.why, policy_of(retry), wait_s, failure.row.encode()
 
 
-class _Absent:
+class _RemoteMember:
     """Stands for a member of the other process that waits for a message."""
 
     is_busy = False
@@ -103,14 +103,14 @@ class _Absent:
     def interrupt(self) -> None: ...
 
 
-class DelegatedShare(GroupConsumer):
+class DelegatedConsumer(GroupConsumer):
     """Another process's part in a consumer group, for the duration of one request."""
 
     def __init__(
         self, host: GroupContext, which: ConsumerGroupId, state: State, passed: int
     ) -> None:
         group = host.background.group
-        process = Process(group, host.process.loop, Suspects())
+        process = Process(group, host.process.loop, CrashIsolation())
         super().__init__(host._replace(process=process), *which)
         now = self._now()
         self._state, self._passed = state, passed
@@ -124,7 +124,7 @@ class DelegatedShare(GroupConsumer):
         self._changed = asyncio.Event()
         retry = _retry_of(state.get("policy", policy_of(attempts.RETRY)))
         count = min(state.get("asking", 0), ROUND_MESSAGES)
-        self.asking = {_Absent(retry, self._taken): None for _ in range(count)}
+        self.asking = {_RemoteMember(retry, self._taken): None for _ in range(count)}
         self.held = {position: now - age for position, age in state.get("held", ())}
         self.finished = dict.fromkeys(state.get("finished", ()))
         for id_, (position, age) in state.get("suspects", {}).items():
@@ -228,16 +228,16 @@ class RemoteGroupRequests:
     """The requests of other processes that are open on this host."""
 
     def __init__(self) -> None:
-        self.open: dict[tuple[str, str], dict[DelegatedShare, None]] = {}
+        self.open: dict[tuple[str, str], dict[DelegatedConsumer, None]] = {}
         self._passed: dict[tuple[str, str], int] = {}
         """Saves each request from scanning the messages that match no pattern again."""
 
     @contextmanager
     def share(
         self, host: GroupContext, which: ConsumerGroupId, state: State
-    ) -> Generator[DelegatedShare]:
+    ) -> Generator[DelegatedConsumer]:
         key = (which.topic, rows.id_of(which.group, which.pattern))
-        share = DelegatedShare(host, which, state, self._passed.get(key, 0))
+        share = DelegatedConsumer(host, which, state, self._passed.get(key, 0))
         self.open.setdefault(key, {})[share] = None
         try:
             yield share

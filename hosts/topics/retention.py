@@ -19,7 +19,7 @@ from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
 from quorate.hosts.topics.message_index import CHECK_ENTRIES, Entry, Log, Logs
 from quorate.hosts.topics.routing import Router
-from quorate.hosts.topics.subjects import Subjects
+from quorate.hosts.topics.subjects import SubjectIndex
 
 CHECK_S: Final = 1.0
 CHECK_MAX_S: Final = 3600.0
@@ -94,7 +94,7 @@ class Retention:
         return first[:count]
 
     async def _tell_groups(self, topic: str, going: list[Entry]) -> None:
-        groups = Subjects[tuple[str, int]]()
+        groups = SubjectIndex[tuple[str, int]]()
         async for key, kept in rows.scan(self._group, rows.GROUP, topic):
             if kept[2] < going[-1].position:
                 groups.add(Pattern(kept[1]), (rows.MISSED + key[1:], kept[2]))

@@ -30,7 +30,7 @@ from quorate.hosts.topics.background import BackgroundWork, Step
 from quorate.hosts.topics.declarations import Handler, read_handler
 from quorate.hosts.topics.message_index import Entry, Log, Logs
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.topics.subjects import Subjects
+from quorate.hosts.topics.subjects import SubjectIndex
 
 PAGE_AGENTS: Final = 500
 STARTS_AT_ONCE: Final = 64
@@ -54,7 +54,7 @@ class Router:
     ) -> None:
         self._background, self._logs, self._start, self._give_up = background, logs, start, give_up
         self._group = background.group
-        self._handlers: dict[str, Subjects[tuple[int, Handler]]] = {}
+        self._handlers: dict[str, SubjectIndex[tuple[int, Handler]]] = {}
         """By topic, each with the position after which it gets messages."""
         self._passed: dict[str, int] = {}
         self._living: dict[str, dict[str, int]] = {}
@@ -101,12 +101,12 @@ class Router:
 
     # --- routing ----------------------------------------------------------------------------------
 
-    def _of(self, topic: str) -> Subjects[tuple[int, Handler]]:
+    def _of(self, topic: str) -> SubjectIndex[tuple[int, Handler]]:
         found = self._handlers.get(topic)
         if found is None:
             if len(self._handlers) >= TOPICS_KNOWN_MAX:
                 self._handlers.clear()
-            found = self._handlers[topic] = Subjects[tuple[int, Handler]]()
+            found = self._handlers[topic] = SubjectIndex[tuple[int, Handler]]()
             prefix = rows.key_of(rows.HANDLER, topic, "")
             for record in self._group.machine.kv_rows(prefix, rows.NAMESPACE):
                 handler = read_handler(codec.loads(record.value))

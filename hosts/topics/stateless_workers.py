@@ -19,10 +19,10 @@ from quorate.core.machine import commands, results
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumers import missed
-from quorate.hosts.topics.remote_groups import ConsumerGroupId, DelegatedShare, Policy, State
+from quorate.hosts.topics.remote_groups import ConsumerGroupId, DelegatedConsumer, Policy, State
 
 TOKEN_CHARS_MAX: Final = 2000
-Delegate = Callable[[ConsumerGroupId, State], AbstractContextManager[DelegatedShare]]
+Delegate = Callable[[ConsumerGroupId, State], AbstractContextManager[DelegatedConsumer]]
 
 
 class Take(NamedTuple):
@@ -61,7 +61,7 @@ def take_of(topic: str, token: str) -> Take:
     )
 
 
-class Takes:
+class StatelessWorkers:
     """Takes and ends messages for such workers. `delegate` is `Topics.delegated`."""
 
     def __init__(self, background: BackgroundWork, delegate: Delegate) -> None:

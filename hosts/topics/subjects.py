@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Generic, TypeVar
 
 from quorate.core.machine.patterns import Pattern
-from quorate.core.prefix_index import Prefixes
+from quorate.core.prefix_index import PrefixIndex
 
 T = TypeVar("T")
 
@@ -18,12 +18,12 @@ def _end_of(pattern: Pattern) -> str:
     return pattern.text.rpartition("*")[2][::-1]
 
 
-class Subjects(Generic[T]):
+class SubjectIndex(Generic[T]):
     """Values indexed by pattern. The index is false while it is empty."""
 
     def __init__(self) -> None:
-        self._beginnings = Prefixes[str]()
-        self._ends: dict[str, Prefixes[tuple[Pattern, T]]] = {}
+        self._beginnings = PrefixIndex[str]()
+        self._ends: dict[str, PrefixIndex[tuple[Pattern, T]]] = {}
 
     def __bool__(self) -> bool:
         return bool(self._ends)
@@ -31,7 +31,7 @@ class Subjects(Generic[T]):
     def add(self, pattern: Pattern, thing: T) -> None:
         beginning = pattern.literal_prefix
         self._beginnings.add(beginning, beginning)
-        self._ends.setdefault(beginning, Prefixes()).add(_end_of(pattern), (pattern, thing))
+        self._ends.setdefault(beginning, PrefixIndex()).add(_end_of(pattern), (pattern, thing))
 
     def remove(self, pattern: Pattern, thing: T) -> None:
         """Remove a value that was added with this pattern."""

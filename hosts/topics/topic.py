@@ -25,7 +25,7 @@ from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import CHECK_ENTRIES
 from quorate.hosts.topics.publisher import draft_of
-from quorate.hosts.topics.subjects import Subjects
+from quorate.hosts.topics.subjects import SubjectIndex
 from quorate.hosts.topics.topics import Topics
 from quorate.hosts.topics.watch import Reader, place_of
 
@@ -177,7 +177,7 @@ class Topic(Generic[T]):
         await self._topics.declared.wait(until)
         await self._group.read_point("linearizable", max(0.0, until - now()))
         groups: dict[str, dict[str, Any]] = {}
-        wanted = Subjects[tuple[str, int]]()
+        wanted = SubjectIndex[tuple[str, int]]()
         async for key, (name, pattern, at, *_) in rows.scan(self._group, rows.GROUP, self.name):
             groups[key] = {"name": name, "pattern": pattern, "waiting": 0, "taken": 0}
             wanted.add(Pattern(pattern), (key, at))

@@ -32,13 +32,13 @@ from quorate.hosts.topics.message_index import Logs
 from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.remote_groups import (
     ConsumerGroupId,
-    DelegatedShare,
+    DelegatedConsumer,
     RemoteGroupRequests,
     State,
 )
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.routing import Router
-from quorate.hosts.topics.stateless_workers import Takes
+from quorate.hosts.topics.stateless_workers import StatelessWorkers
 from quorate.hosts.topics.system_events import SystemEvents
 from quorate.hosts.topics.unsequenced import UnsequencedMessages
 from quorate.hosts.topics.watch import Place, Reader
@@ -77,7 +77,7 @@ class Topics:
         """Also those that only a member refers to: two for one group would undo their claims."""
         self._process = Process(context.group, context.loop, context.group.suspects)
         self._delegated = RemoteGroupRequests()
-        self.takes = Takes(background, self.delegated)
+        self.takes = StatelessWorkers(background, self.delegated)
         self._is_leaving = False
         self.session: Callable[[], Awaitable[Lease]] = _no_session
 
@@ -112,7 +112,7 @@ class Topics:
 
     def delegated(
         self, which: ConsumerGroupId, state: State
-    ) -> AbstractContextManager[DelegatedShare]:
+    ) -> AbstractContextManager[DelegatedConsumer]:
         """Act for a client or an HTTP worker in a consumer group. Raises `UsageError`."""
         for word, what in zip(which, ConsumerGroupId._fields, strict=True):
             check_word(word, what)

@@ -13,7 +13,7 @@ import pytest
 from quorate.bench.__main__ import _questions  # pyright: ignore[reportPrivateUsage]
 from quorate.bench.cases import TOGETHER, about_agents
 from quorate.bench.cases.agents_calls import CASES, names_of
-from quorate.bench.load.watch import Watch
+from quorate.bench.load.watch import AgentProber
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
 from quorate.bench.systems.peer_python import Peer, interpreter, locate
@@ -116,7 +116,7 @@ class Moving:
 
 async def watched(moving: Moving) -> tuple[dict[str, Any], dict[str, Any]]:
     """A host dies, its agents come back elsewhere: (the answer of hurry, what was seen)."""
-    watch = Watch({name: moving.call(name) for name in moving.counts}, 0.005, 1.0)
+    watch = AgentProber({name: moving.call(name) for name in moving.counts}, 0.005, 1.0)
     await watch.start(1.0)
     await moving.answered(3)
     moving.down = True
@@ -146,7 +146,7 @@ def test_a_watch_counts_updates_that_were_lost() -> None:
 def test_an_agent_that_does_not_come_back_is_missing() -> None:
     async def scenario() -> dict[str, Any]:
         moving = Moving(["counter/0"])
-        watch = Watch({"counter/0": moving.call("counter/0")}, 0.005, 1.0)
+        watch = AgentProber({"counter/0": moving.call("counter/0")}, 0.005, 1.0)
         await watch.start(1.0)
         try:
             return await watch.elsewhere("c", 0.05)

@@ -6,12 +6,12 @@ import math
 
 import pytest
 
-from quorate.bench.load.ages import Ages, Read, Written, ages
+from quorate.bench.load.ages import Ages, Read, WriteTimes, ages
 
 pytestmark = pytest.mark.processes
 
 MS = 1_000_000
-WRITTEN = [Written(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]
+WRITTEN = [WriteTimes(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]
 """Version 1 is acknowledged at 2 ms, version 2 at 12 ms, …"""
 
 

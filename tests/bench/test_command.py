@@ -60,7 +60,10 @@ def test_every_peer_of_the_catalogue_is_listed_and_looking_installs_nothing(
 
 
 def test_a_list_of_peers_says_how_below_the_name() -> None:
-    here, away = peer_list.Found("a", "here", "1.2"), peer_list.Found("b", "missing", how="buy it")
+    here, away = (
+        peer_list.PeerStatus("a", "here", "1.2"),
+        peer_list.PeerStatus("b", "missing", how="buy it"),
+    )
     assert peer_list.lines([here, away]) == ["a  here 1.2", "b  missing", "   buy it"]
 
 

@@ -114,7 +114,7 @@ def test_a_step_that_does_not_fit_the_memory_is_named(
     plan = replace(TINY, growth_sizes=(10_000, 20_000))
     found: dict[str, Any] = {"hosts": [], "rows": [], "not_taken": []}
     group: Any = Group()
-    thing = growth.Thing("keys", ())
+    thing = growth.Item("keys", ())
     asyncio.run(growth.grow(context(tmp_path, plan), group, thing, found))
     assert group.used == 10_000_000
     assert found["not_taken"] == ["20,000 keys: about 0.0 GB more, and 0.0 GB are free"]

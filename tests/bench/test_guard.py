@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorate.bench.guard import check as guard
-from quorate.bench.guard.count import Steps
+from quorate.bench.guard.count import WorkCounter
 
 pytestmark = pytest.mark.processes
 
@@ -82,10 +82,10 @@ def test_the_file_in_the_repository_names_every_figure() -> None:
 def test_steps_are_counted_alike_each_time_and_a_mutant_adds_what_it_says() -> None:
     burn = guard.spin(600.0)
     counts: list[int] = []
-    with Steps():
+    with WorkCounter():
         burn()
     for _ in range(2):
-        with Steps() as steps:
+        with WorkCounter() as steps:
             burn()
         counts.append(steps.steps)
     assert counts[0] == counts[1]

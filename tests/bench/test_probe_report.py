@@ -12,7 +12,7 @@ from quorate.bench.cases import delays, disk_and_network, paced, partition, stal
 from quorate.bench.cases.disk_and_network import Bytes
 from quorate.bench.cases.levels import CASES
 from quorate.bench.cases.probes import CALLS
-from quorate.bench.load.ages import Read, Written, ages
+from quorate.bench.load.ages import Read, WriteTimes, ages
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.trials import Trial
@@ -90,8 +90,8 @@ def test_a_cut_tells_the_shares_and_the_errors_of_each_side() -> None:
 
 
 def test_ages_are_reported_in_milliseconds_and_versions() -> None:
-    written = [Written(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]
-    seen = staleness.Seen(
+    written = [WriteTimes(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]
+    seen = staleness.StalenessResult(
         ages(written, [Read(35 * MS, 36 * MS, 2), Read(35 * MS, 36 * MS, 4)]),
         {"StaleReplica": 2},
         199.6,

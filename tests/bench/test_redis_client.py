@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from quorate.bench.peers import redis_load
-from quorate.bench.peers.redis_load import Waited
+from quorate.bench.peers.redis_load import WaitWrites
 from quorate.bench.peers.resp import Connection, Decoder, RespError, connect, encoded
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
@@ -133,7 +133,7 @@ async def test_a_broken_connection_ends_everything_that_waits_and_comes_after() 
 async def test_writes_that_come_while_one_waits_share_the_next_wait() -> None:
     fake = FakeRedis(replicas=1)
     async with connected(fake) as connection:
-        waited = Waited(connection, 1)
+        waited = WaitWrites(connection, 1)
         await asyncio.gather(*(waited.send(b"SET", b"k%d" % n, b"v") for n in range(50)))
         await waited.send(b"SET", b"last", b"v")
     assert len(fake.data) == 51
@@ -144,13 +144,13 @@ async def test_writes_that_come_while_one_waits_share_the_next_wait() -> None:
 async def test_a_write_that_no_replica_has_is_an_error_and_not_a_fast_success() -> None:
     async with connected(FakeRedis(replicas=0)) as connection:
         with pytest.raises(RespError, match="0 of 1 replicas"):
-            await Waited(connection, 1).send(b"SET", b"k", b"v")
+            await WaitWrites(connection, 1).send(b"SET", b"k", b"v")
 
 
 def test_a_synced_write_needs_a_replica_and_not_only_the_primary() -> None:
     async def write(replicas: int) -> object:
         async with connected(FakeRedis(replicas)) as connection:
-            return await Waited(connection, 1, synced=True).send(b"SET", b"k", b"v")
+            return await WaitWrites(connection, 1, synced=True).send(b"SET", b"k", b"v")
 
     assert asyncio.run(write(1)) == "OK"
     with pytest.raises(RespError, match="0 of 1 replicas"):

@@ -30,7 +30,7 @@ import quorate.sync
 from quorate.hosts.adapters.celery import link
 from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
-from quorate.hosts.client.connection import Link
+from quorate.hosts.client.connection import ClusterLink
 from quorate.hosts.client.dial import REFUSALS
 from quorate.hosts.client.transport import RemoteTransport
 from tests.live.celery_app import make_app
@@ -250,14 +250,14 @@ def test_a_result_ends_a_wait_without_polling_and_expires(site: Site) -> None:
 
 def record_calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return a growing list of this process's client calls, except those that a timer sends."""
-    make, calls = Link.make, []
+    make, calls = ClusterLink.make, []
 
     def record(self, name, *args, **options):
         if name not in ("pulse", "group.forget"):
             calls.append(name)
         return make(self, name, *args, **options)
 
-    monkeypatch.setattr(Link, "make", record)
+    monkeypatch.setattr(ClusterLink, "make", record)
     return calls
 
 

@@ -14,7 +14,7 @@ from quorate.chaos.control import run as control
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition, Pair
 from quorate.chaos.live.nemesis.nemesis import Nemesis
-from quorate.chaos.live.nemesis.schedule import Pace, plan_of
+from quorate.chaos.live.nemesis.schedule import FaultTiming, plan_of
 from quorate.chaos.live.nemesis.validate import reasons_against
 from quorate.chaos.live.runner.options import RunOptions
 from tests.chaos_server import toxiproxy_binary
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.processes
 __all__ = ["toxiproxy_binary"]
 
 HOLE = Condition("black_hole")
-SHORT = Pace((2.0, 2.5), (1.0, 1.0))
+SHORT = FaultTiming((2.0, 2.5), (1.0, 1.0))
 SETTINGS = {"secret": "a-shared-secret-for-tests", "heartbeat_s": 0.05}
 SETTINGS |= {"election_min_s": 0.3, "election_max_s": 0.6}
 PING_S = 1.3

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from quorate import Cluster, Unavailable
-from quorate.core.storage.rollback_detection import Seal
+from quorate.core.storage.rollback_detection import RollbackDetector
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.processes
@@ -41,7 +41,7 @@ def test_an_overwritten_folder_does_not_vote(tmp_path):
 
 
 def test_an_overwritten_host_votes_if_seals_are_ignored(tmp_path, monkeypatch):
-    monkeypatch.setattr(Seal, "_is_broken", lambda seal, record: False)
+    monkeypatch.setattr(RollbackDetector, "_is_broken", lambda seal, record: False)
     assert run_real(elects_without_the_newest_folder(tmp_path))
 
 

@@ -11,7 +11,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.settings.config import suggestion
 
 CLASSES: Final[tuple[type[Fault], ...]] = (
-    processes.Nothing,
+    processes.NoFault,
     *(network.Halves, network.Isolate, network.IsolateLeader, network.MajorityRing),
     *(network.Bridge, network.OneWay, network.NonTransitive, network.Flapping),
     *(network.BlackHole, network.Refuse, network.Reset, network.Slow, network.Stall),

@@ -47,7 +47,7 @@ async def inject_fault(cluster: LabCluster, host: str, which: str, **fields: Any
 
 
 @dataclass(slots=True)
-class Scene:
+class FaultContext:
     """The context of a fault: the cluster, a random generator and a sleep function."""
 
     cluster: LabCluster
@@ -85,7 +85,7 @@ class Scene:
         return self.any_host()
 
 
-class Shown(NamedTuple):
+class Evidence(NamedTuple):
     """Whether a fault had a visible effect, and a description of the evidence."""
 
     ok: bool
@@ -95,7 +95,7 @@ class Shown(NamedTuple):
 
 
 @dataclass(slots=True)
-class Affected:
+class FaultTargets:
     """The targets of a fault, as recorded in `faults.jsonl`."""
 
     hosts: list[str] = field(default_factory=list[str])
@@ -122,21 +122,21 @@ class Fault(ABC):
     """The smallest cluster to which the fault applies."""
 
     def __init__(self) -> None:
-        self.affected = Affected()
+        self.affected = FaultTargets()
 
     @abstractmethod
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         """Inject the fault, and return the affected `hosts` and `pairs` with any parameters.
 
         Raises `LabError` if there is no target at the moment.
         """
 
     @abstractmethod
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         """Report whether the fault had an effect. Called just before `end`."""
 
     @abstractmethod
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         """Undo the fault. This method is idempotent."""
 
 
@@ -150,17 +150,17 @@ class ActiveFault(Fault):
         self._task: asyncio.Task[None] | None = None
         self._trouble = ""
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         await self.choose(scene)
         self._task = asyncio.ensure_future(self._act(scene))
         return self.affected.as_event()
 
-    async def choose(self, scene: Scene) -> None:
+    async def choose(self, scene: FaultContext) -> None:
         """Choose the targets. By default, they are all hosts."""
         self.affected.hosts = list(scene.cluster.hosts)
 
     @abstractmethod
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         """Perform one round, and count successes in `acts`. It repeats even after a `LabError`."""
 
     @property
@@ -168,7 +168,7 @@ class ActiveFault(Fault):
         """The delay between two rounds, in seconds."""
         return 0.3
 
-    async def _act(self, scene: Scene) -> None:
+    async def _act(self, scene: FaultContext) -> None:
         while True:
             try:
                 await self.act(scene)
@@ -185,10 +185,10 @@ class ActiveFault(Fault):
             if not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         if self.acts:
-            return Shown(True, f"done {self.acts} times")
-        return Shown(False, f"nothing was done{': ' + self._trouble if self._trouble else ''}")
+            return Evidence(True, f"done {self.acts} times")
+        return Evidence(False, f"nothing was done{': ' + self._trouble if self._trouble else ''}")
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         await self.stop_acting()

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.chaos.live.faults.fault import ActiveFault, Fault, Scene, Shown
+from quorate.chaos.live.faults.fault import ActiveFault, Evidence, Fault, FaultContext
 from quorate.chaos.process.errors import LabError
 
 EVERY_S = 0.5
@@ -27,7 +27,7 @@ class Compaction(ActiveFault):
         "Only a lagging host needs a snapshot from others, so combine this with kill or isolate."
     )
 
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         for host in list(scene.cluster.answering):
             try:
                 answer = await scene.inject_fault(host, "compaction", keep_entries=16)
@@ -42,7 +42,7 @@ class Transfer(ActiveFault):
     does = "Transfers the leadership to another host about every second."
     cannot = "The old leader cooperates, so no state is lost."
 
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         leader = await scene.cluster.leader()
         others = [host for host in scene.cluster.answering if host != leader]
         if others:
@@ -74,7 +74,7 @@ class Membership(ActiveFault):
         """The host that was, or may have been, removed and has not been re-added."""
         self._removed = False
 
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         cluster = scene.cluster
         self._out = scene.any_host()
         self._removed = False
@@ -84,7 +84,7 @@ class Membership(ActiveFault):
         await self._bring_back(scene)
         self.acts += 1
 
-    async def _remove(self, scene: Scene, host: str) -> None:
+    async def _remove(self, scene: FaultContext, host: str) -> None:
         try:
             await scene.inject_fault(host, "leave")
             why = ""
@@ -97,7 +97,7 @@ class Membership(ActiveFault):
         self._removals += 1
 
     @staticmethod
-    async def _is_member(scene: Scene, host: str) -> bool:
+    async def _is_member(scene: FaultContext, host: str) -> bool:
         """Ask the leader whether `host` is a member, waiting for an election if necessary."""
         for _ in range(BACK_TRIES_MAX):
             try:
@@ -109,7 +109,7 @@ class Membership(ActiveFault):
                 return any(row[0] == host for row in counters[leader]["members"])
         raise LabError("cannot read the membership, because there is no leader")
 
-    async def _bring_back(self, scene: Scene) -> None:
+    async def _bring_back(self, scene: FaultContext) -> None:
         """Erase, start and re-add the removed host."""
         cluster, host = scene.cluster, self._out
         if self._removed:
@@ -130,7 +130,7 @@ class Membership(ActiveFault):
                     raise
                 await scene.sleep(EVERY_S)
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         try:
             await self.stop_acting()
         finally:
@@ -142,9 +142,9 @@ class Membership(ActiveFault):
                     await scene.sleep(SETTLE_S)
                 await self._bring_back(scene)
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         if self._removals:
-            return Shown(True, f"{self._removals} removed, {self.acts} of them re-added")
+            return Evidence(True, f"{self._removals} removed, {self.acts} of them re-added")
         return await super().shown(scene)
 
 
@@ -155,7 +155,7 @@ class AgentMoves(ActiveFault):
     needs = "agents"
     AGENTS_AT_ONCE_MAX = 4
 
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         answering = list(scene.cluster.answering)
         for host in answering:
             others = [other for other in answering if other != host]
@@ -182,23 +182,23 @@ class Drain(Fault):
         super().__init__()
         self._draining: asyncio.Task[dict[str, Any]] | None = None
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         host = scene.any_host()
         self.affected.hosts = [host]
         scene.cluster.inside.setdefault(host, set()).add("drain")
         self._draining = asyncio.ensure_future(scene.inject_fault(host, "drain"))
         return self.affected.as_event()
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         task = self._draining
         if task is None or not task.done():
-            return Shown(False, "the drain is not done yet")
+            return Evidence(False, "the drain is not done yet")
         if (error := task.exception()) is not None:
-            return Shown(False, f"not drained: {error}")
+            return Evidence(False, f"not drained: {error}")
         answer = task.result()
-        return Shown(True, f"{answer.get('done')} agents moved, {answer.get('here')} were there")
+        return Evidence(True, f"{answer.get('done')} agents moved, {answer.get('here')} were there")
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         task, self._draining = self._draining, None
         if task is None:
             return

@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults import partitions
-from quorate.chaos.live.faults.fault import ActiveFault, Counters, Fault, Scene, Shown
+from quorate.chaos.live.faults.fault import ActiveFault, Counters, Evidence, Fault, FaultContext
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
 
@@ -77,7 +77,7 @@ class LinkFault(Fault):
     wants: ClassVar[str] = "any"
     """The host passed to `choose`: "leader", "often" (the leader half of the time) or "any"."""
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         cluster = scene.cluster
         match self.wants:
             case "leader":
@@ -105,7 +105,7 @@ class LinkFault(Fault):
         self.affected.facts = {"kinds": kinds}
         return self.affected.as_event()
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         counters = await scene.cluster.counters()
         seen, showed = 0, 0
         for pair, condition in self._changes.items():
@@ -116,9 +116,9 @@ class LinkFault(Fault):
             showed += effect(condition.kind, before, now, condition.size_bytes)
         enough = showed >= max(1.0, seen * SHARE_SILENT if self.needs_all else 1.0)
         text = f"{showed} of {seen} observed links showed the effect"
-        return Shown(enough, text, nobody_there=seen == 0)
+        return Evidence(enough, text, nobody_there=seen == 0)
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         changed, self._changes = self._changes, {}
         if changed:
             await scene.cluster.links.heal(list(changed))
@@ -208,7 +208,7 @@ class Flapping(ActiveFault):
         self._silent = 0
         """The number of links that were silent during the first disconnection."""
 
-    async def choose(self, scene: Scene) -> None:
+    async def choose(self, scene: FaultContext) -> None:
         host = await scene.leader_often()
         around = partitions.around(host, scene.cluster.hosts)
         self.affected.pairs = [pair for pair in around if scene.cluster.links.state[pair] == OPEN]
@@ -218,7 +218,7 @@ class Flapping(ActiveFault):
         self.affected.facts = {"kinds": ["black_hole", "refused"]}
         self._before = await scene.cluster.counters()
 
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         """Disconnect and reconnect the host once."""
         links = scene.cluster.links
         self._down = self.affected.pairs
@@ -243,19 +243,21 @@ class Flapping(ActiveFault):
             if (before := numbers(self._cut, pair)) and (now := numbers(counters, pair))
         )
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         counters = await scene.cluster.counters()
         down = f"{self.acts} times down and up"
         for pair in self.affected.pairs:
             before, now = numbers(self._before, pair), numbers(counters, pair)
             if before is not None and now is not None and effect("limited", before, now, 0):
-                return Shown(True, f"{down}, and links reconnected")
+                return Evidence(True, f"{down}, and links reconnected")
         if not self.acts and self._cut:
             silent = self._silent_since_cut(counters)
-            return Shown(silent > 0, f"down for the first time: {silent} links are silent")
-        return Shown(self._silent > 0, f"{down}, {self._silent} links were silent the first time")
+            return Evidence(silent > 0, f"down for the first time: {silent} links are silent")
+        return Evidence(
+            self._silent > 0, f"{down}, {self._silent} links were silent the first time"
+        )
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         try:
             await self.stop_acting()
         finally:
@@ -265,7 +267,7 @@ class Flapping(ActiveFault):
 # --- one condition --------------------------------------------------------------------------------
 
 
-class AroundOne(LinkFault):
+class HostLinksFault(LinkFault):
     """A condition on every link from and to one host."""
 
     wants = "often"
@@ -285,39 +287,39 @@ class BlackHole(LinkFault):
         return dict.fromkeys(partitions.between([leader], [other]), HOLE)
 
 
-class Refuse(AroundOne):
+class Refuse(HostLinksFault):
     name = "refuse"
     does = "Closes one host's connections and refuses new ones."
     condition = Condition("refused")
 
 
-class Reset(AroundOne):
+class Reset(HostLinksFault):
     name = "reset"
     does = "Closes one host's connections, and resets each new one at its first byte."
     condition = Condition("reset")
 
 
-class Stall(AroundOne):
+class Stall(HostLinksFault):
     name = "stall"
     does = "Holds back all traffic from and to one host, and delivers it when the fault ends."
     condition = Condition("stalled")
 
 
-class Narrow(AroundOne):
+class Narrow(HostLinksFault):
     name = "narrow"
     does = "Limits each link of one host to 8 KB/s."
     condition = Condition("narrow")
     needs_all = False
 
 
-class CutAfter(AroundOne):
+class CutAfter(HostLinksFault):
     name = "cut-after"
     does = "Closes each connection of one host after 16 KB."
     condition = Condition("limited")
     needs_all = False
 
 
-class Everywhere(LinkFault):
+class AllLinksFault(LinkFault):
     """A condition on all links."""
 
     def condition_of(self, rng: Random) -> Condition:
@@ -328,7 +330,7 @@ class Everywhere(LinkFault):
         return {pair: self.condition_of(rng) for pair in pairs}
 
 
-class Slow(Everywhere):
+class Slow(AllLinksFault):
     name = "slow"
     does = "Delays each link by a different 30 to 120 ms, with jitter of half that."
     cannot = NO_PACKETS + " A late chunk delays all that follow it."
@@ -338,7 +340,7 @@ class Slow(Everywhere):
         return Condition("slow", latency_ms=latency_ms, jitter_ms=latency_ms // 2)
 
 
-class Sliced(Everywhere):
+class Sliced(AllLinksFault):
     name = "sliced"
     does = "Splits all traffic into chunks of about 64 bytes, 0.2 ms apart."
     needs_all = False

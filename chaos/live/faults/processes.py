@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.chaos.live.faults.fault import ActiveFault, Fault, Scene, Shown
+from quorate.chaos.live.faults.fault import ActiveFault, Evidence, Fault, FaultContext
 from quorate.chaos.process.errors import LabError
 
 NO_POWER = "The kernel keeps running, so writes that were not synced are not lost."
@@ -21,23 +21,23 @@ class Kill(Fault):
     does = "Kills one host, often the leader, with SIGKILL. It restarts when the fault ends."
     cannot = NO_POWER
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         host = await scene.leader_often()
         self.affected.hosts = [host]
         self.affected.facts = {"life": scene.cluster.lives(host)}
         await self.take_down(scene, host)
         return self.affected.as_event()
 
-    async def take_down(self, scene: Scene, host: str) -> None:
+    async def take_down(self, scene: FaultContext, host: str) -> None:
         await scene.cluster.kill(host)
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         [host] = self.affected.hosts
         down = host not in scene.cluster.up
         again = scene.cluster.lives(host) > self.affected.facts["life"]
-        return Shown(down or again, f"host {host} {'is down' if down else 'was down'}")
+        return Evidence(down or again, f"host {host} {'is down' if down else 'was down'}")
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         for host in self.affected.hosts:
             await scene.cluster.start_host(host)
 
@@ -47,7 +47,7 @@ class Stop(Kill):
     does = "Stops one host gracefully with SIGTERM. It restarts when the fault ends."
     cannot = "A graceful stop does not test crash recovery."
 
-    async def take_down(self, scene: Scene, host: str) -> None:
+    async def take_down(self, scene: FaultContext, host: str) -> None:
         self.affected.facts["code"] = await scene.cluster.terminate(host)
 
 
@@ -56,20 +56,20 @@ class Pause(Fault):
     does = "Pauses one host with SIGSTOP until the fault ends. Its connections stay open."
     cannot = "The host's clocks keep running, whereas suspending a machine stops one of them."
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         host = await scene.leader_often()
         scene.cluster.pause(host)
         self.affected.hosts = [host]
         return self.affected.as_event()
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         [host] = self.affected.hosts
         standing = scene.cluster.standing(host)
-        return Shown(
+        return Evidence(
             standing, f"the kernel reports host {host} as {'' if standing else 'not '}paused"
         )
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         for host in self.affected.hosts:
             scene.cluster.resume(host)
 
@@ -79,7 +79,7 @@ class RestartAll(Fault):
     does = "Kills all hosts at once with SIGKILL, and restarts them in a random order."
     cannot = NO_POWER
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         cluster = scene.cluster
         hosts = list(cluster.hosts)
         self.affected.hosts = hosts
@@ -93,12 +93,12 @@ class RestartAll(Fault):
         await asyncio.gather(*(start(host, scene.rng.uniform(*DOWN_S)) for host in hosts))
         return self.affected.as_event()
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         lives = self.affected.facts["lives"]
         again = [host for host in lives if scene.cluster.lives(host) > lives[host]]
-        return Shown(len(again) == len(lives), f"{len(again)} of {len(lives)} restarted")
+        return Evidence(len(again) == len(lives), f"{len(again)} of {len(lives)} restarted")
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         down = [host for host in self.affected.hosts if host not in scene.cluster.up]
         await asyncio.gather(*(scene.cluster.start_host(host) for host in down))
 
@@ -109,7 +109,7 @@ class RollingRestart(ActiveFault):
     cannot = "It waits for each host, so only one is down at a time."
     READY_S = 60.0
 
-    async def act(self, scene: Scene) -> None:
+    async def act(self, scene: FaultContext) -> None:
         cluster = scene.cluster
         for host in cluster.hosts:
             await cluster.terminate(host)
@@ -122,7 +122,7 @@ class RollingRestart(ActiveFault):
                     f"host {host!r} was not ready after its restart: {answer.get('text')}"
                 )
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         try:
             await self.stop_acting()
         finally:
@@ -130,17 +130,17 @@ class RollingRestart(ActiveFault):
                 await scene.cluster.start_host(host)
 
 
-class Nothing(Fault):
+class NoFault(Fault):
     name = "none"
     does = "No fault: runs the workload on a healthy cluster."
     cannot = "It finds only bugs that need no fault."
     hosts_min = 1
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         return self.affected.as_event()
 
-    async def shown(self, scene: Scene) -> Shown:
-        return Shown(True, "no effect expected")
+    async def shown(self, scene: FaultContext) -> Evidence:
+        return Evidence(True, "no effect expected")
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         return

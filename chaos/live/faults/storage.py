@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from quorate.chaos.live.faults.fault import Fault, Scene, Shown
+from quorate.chaos.live.faults.fault import Evidence, Fault, FaultContext
 from quorate.chaos.process.errors import LabError
 
 SLOW_MS = (50, 800)
@@ -21,18 +21,18 @@ NOT_THE_DISK = (
 )
 
 
-class Inside(Fault):
+class InProcessFault(Fault):
     """An in-process fault that lasts until it is healed."""
 
     def __init__(self) -> None:
         super().__init__()
         self._affected_before = 0
 
-    def details(self, scene: Scene) -> dict[str, Any]:
+    def details(self, scene: FaultContext) -> dict[str, Any]:
         """Draw the fault's parameters, if it has any."""
         return {}
 
-    async def begin(self, scene: Scene) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         host = await scene.leader_often()
         self.affected.hosts = [host]
         self.affected.facts = {**self.details(scene), "life": scene.cluster.lives(host)}
@@ -43,15 +43,15 @@ class Inside(Fault):
         await scene.inject_fault(host, self.name, **details)
         return self.affected.as_event()
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         [host] = self.affected.hosts
         if host not in scene.cluster.up or scene.cluster.lives(host) > self.affected.facts["life"]:
-            return Shown(True, f"host {host} stopped serving")
+            return Evidence(True, f"host {host} stopped serving")
         counters = await scene.cluster.counters()
         count = int(counters.get(host, {}).get("commits_hurt", 0)) - self._affected_before
-        return Shown(count > 0, f"{count} commits of host {host} were affected")
+        return Evidence(count > 0, f"{count} commits of host {host} were affected")
 
-    async def end(self, scene: Scene) -> None:
+    async def end(self, scene: FaultContext) -> None:
         cluster = scene.cluster
         for host in self.affected.hosts:
             if host in cluster.up and cluster.lives(host) == self.affected.facts.get("life"):
@@ -61,37 +61,37 @@ class Inside(Fault):
             await cluster.start_host(host)
 
 
-class DiskFull(Inside):
+class DiskFull(InProcessFault):
     name = "disk-full"
     does = "Fails every commit of one host for lack of disk space."
     cannot = NOT_THE_DISK
 
 
-class FsyncFails(Inside):
+class FsyncFails(InProcessFault):
     name = "fsync-fails"
     does = "Fails a commit of one host after its pages are written. The host must then stop."
     cannot = NOT_THE_DISK
 
 
-class FsyncSlow(Inside):
+class FsyncSlow(InProcessFault):
     name = "fsync-slow"
     does = "Every commit of one host takes 50 to 800 ms longer."
     cannot = NOT_THE_DISK
 
-    def details(self, scene: Scene) -> dict[str, Any]:
+    def details(self, scene: FaultContext) -> dict[str, Any]:
         return {"delay_ms": scene.rng.randint(*SLOW_MS)}
 
 
-class ClockJump(Inside):
+class ClockJump(InProcessFault):
     name = "clock-jump"
     does = "Shifts one host's wall clock by 2 s, a minute or an hour, in either direction."
     cannot = "The monotonic clock and the clocks of other processes do not jump."
 
-    def details(self, scene: Scene) -> dict[str, Any]:
+    def details(self, scene: FaultContext) -> dict[str, Any]:
         return {"by_s": scene.rng.choice(JUMPS_S)}
 
-    async def shown(self, scene: Scene) -> Shown:
+    async def shown(self, scene: FaultContext) -> Evidence:
         [host] = self.affected.hosts
         counters = await scene.cluster.counters()
         ahead_s = float(counters.get(host, {}).get("ahead_s", 0.0))
-        return Shown(ahead_s != 0.0, f"the wall clock of host {host} is off by {ahead_s:g} s")
+        return Evidence(ahead_s != 0.0, f"the wall clock of host {host} is off by {ahead_s:g} s")

@@ -20,21 +20,21 @@ from typing import Any
 
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.faults.catalogue import fault_of
-from quorate.chaos.live.faults.fault import Fault, Scene, Shown
-from quorate.chaos.live.nemesis.schedule import Pace, Plan, check_plan
+from quorate.chaos.live.faults.fault import Evidence, Fault, FaultContext
+from quorate.chaos.live.nemesis.schedule import FaultTiming, Plan, check_plan
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
 
 OnFault = Callable[[dict[str, Any]], object]
 LEAST_HOLD_S = 2.5
 """A shorter fault might show no effect, because an idle link sends only once a second."""
-NOBODY_LOOKED = Shown(False, "the effect was not checked")
+NOBODY_LOOKED = Evidence(False, "the effect was not checked")
 LATE = frozenset({"pause"})
 """These faults begin last and end first, so that links do not change while a host is paused."""
 
 
 @dataclass(slots=True)
-class _Begun:
+class _StartedFault:
     """A fault of the current round."""
 
     fault: Fault
@@ -42,7 +42,7 @@ class _Begun:
     affected: dict[str, Any] = field(default_factory=lambda: {"hosts": [], "pairs": []})
     whole: bool = False
     """Whether `begin` completed."""
-    shown: Shown = NOBODY_LOOKED
+    shown: Evidence = NOBODY_LOOKED
 
 
 @dataclass(eq=False, repr=False)
@@ -54,7 +54,7 @@ class Nemesis:
     rng: Random
     on_fault: OnFault
     _: KW_ONLY
-    pace: Pace = field(default_factory=Pace)
+    pace: FaultTiming = field(default_factory=FaultTiming)
     sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep
     now: Callable[[], float] = time.monotonic
 
@@ -62,7 +62,7 @@ class Nemesis:
         check_plan(self.plan, self.cluster.hosts)
         self.current: tuple[str, ...] = ()
         """The names of the active faults."""
-        self._scene = Scene(self.cluster, self.rng, self.sleep)
+        self._scene = FaultContext(self.cluster, self.rng, self.sleep)
 
     async def run(self, seconds: float) -> None:
         """Inject faults for `seconds`, then heal the cluster, even if cancelled."""
@@ -87,10 +87,10 @@ class Nemesis:
 
     async def _turn(self, names: tuple[str, ...], hold_s: float) -> None:
         """Begin the faults, wait, observe their effects, and end them in reverse order."""
-        begun: list[_Begun] = []
+        begun: list[_StartedFault] = []
         try:
             for name in sorted(names, key=lambda name: name in LATE):
-                one = _Begun(fault_of(name)(), self.now())
+                one = _StartedFault(fault_of(name)(), self.now())
                 begun.append(one)
                 try:
                     one.affected.update(await one.fault.begin(self._scene))
@@ -114,7 +114,7 @@ class Nemesis:
             self.current = ()
             self._scene.taken.clear()
 
-    async def _over(self, one: _Begun) -> None:
+    async def _over(self, one: _StartedFault) -> None:
         """End a fault, even if its `begin` did not complete, and report the outcome."""
         why = await _to_the_end(self._ended(one.fault))
         now = self.now()
@@ -127,11 +127,11 @@ class Nemesis:
         if why:
             self._report(one.fault, "skipped", now, one.affected, why=why)
 
-    async def _shown(self, fault: Fault) -> Shown:
+    async def _shown(self, fault: Fault) -> Evidence:
         try:
             return await fault.shown(self._scene)
         except LabError as error:
-            return Shown(False, f"the effect could not be checked: {error}")
+            return Evidence(False, f"the effect could not be checked: {error}")
 
     async def _ended(self, fault: Fault) -> str:
         """End a fault and return any error message. The final heal repairs what is left."""

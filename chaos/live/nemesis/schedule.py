@@ -20,7 +20,7 @@ FAULTS_AT_ONCE_MAX = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class FaultTiming:
     """The ranges, in seconds, of a fault's duration and of the pause after it."""
 
     hold_s: tuple[float, float] = (3.0, 6.0)

@@ -15,7 +15,7 @@ ANOMALIES_MAX = 20
 NEVER_FALL = ("term", "commit_index")
 
 
-class Internals:
+class RaftInvariants:
     """Checks the `status` events of all hosts."""
 
     def __init__(self) -> None:

@@ -26,7 +26,7 @@ from quorate.chaos.live.runner.folder import RunFolder
 from quorate.chaos.live.runner.options import FAST, RunOptions, RunResult
 from quorate.chaos.live.runner.output_files import conclude
 from quorate.chaos.live.runner.progress import Echo, Progress, quiet
-from quorate.chaos.live.runner.raft_invariants import Internals
+from quorate.chaos.live.runner.raft_invariants import RaftInvariants
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.chaos.workloads.workload import Workload
@@ -90,7 +90,7 @@ class Run:
         """Where each host's admin API listens, if it has one."""
         self.faults: list[dict[str, Any]] = []
         self.resource = ResourceServer(self._on_effect)
-        self._internals = Internals()
+        self._internals = RaftInvariants()
         self._errors: list[tuple[str, str]] = []
         self._doubts: list[str] = []
         self._loading = False

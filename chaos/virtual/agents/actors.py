@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from quorate.chaos.virtual.agents.record import Act, Activated, Record, TurnRow
+from quorate.chaos.virtual.agents.record import ActivationStart, FencedOp, Record, TurnRow
 from quorate.chaos.virtual.agents.register import OutsideRegister
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.hosts.agents.api.agent import Agent
@@ -25,7 +25,7 @@ class PlannedError(Exception):
 
 
 @dataclass(slots=True)
-class Site:
+class AgentProcess:
     """One process that runs agents."""
 
     host: str
@@ -47,7 +47,7 @@ class Worker(Agent):
     crashes_max = 1000  # its hosts are killed on purpose
     idle_after_s: ClassVar[float | None] = 0.7
     mailbox_messages_max: ClassVar[int] = 64
-    site: ClassVar[Site]
+    site: ClassVar[AgentProcess]
 
     # --- hooks ------------------------------------------------------------------------------------
 
@@ -64,7 +64,7 @@ class Worker(Agent):
 
     def _came_up(self, *, started: bool) -> None:
         site = self.site
-        row = Activated(site.queue.now, self.name, self.life, self.epoch, site.host, started)
+        row = ActivationStart(site.queue.now, self.name, self.life, self.epoch, site.host, started)
         site.record.activated.append(row)
 
     async def on_checkpoint(self) -> Any:
@@ -145,13 +145,13 @@ class Worker(Agent):
         """Record the start of a turn as an action, because it requires a valid lease."""
         site = self.site
         site.record.acts.append(
-            Act(site.queue.now, self.name, self.life, self.fence.token, site.host)
+            FencedOp(site.queue.now, self.name, self.life, self.fence.token, site.host)
         )
 
     def _act(self) -> None:
         site = self.site
         token = self.fence.check()
-        site.record.acts.append(Act(site.queue.now, self.name, self.life, token, site.host))
+        site.record.acts.append(FencedOp(site.queue.now, self.name, self.life, token, site.host))
 
     async def _effect(self, turn: TurnRow) -> None:
         site = self.site
@@ -165,7 +165,7 @@ class Worker(Agent):
         self.agents.get(target).tell.work(source, number, message, relayed)
 
 
-def worker_at(site: Site, *, eager: bool) -> type[Worker]:
+def worker_at(site: AgentProcess, *, eager: bool) -> type[Worker]:
     """Create the agent class for one process."""
     names = {
         "site": site,

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.chaos.virtual.agents.observers import IncarnationRow, Witness
+from quorate.chaos.virtual.agents.observers import IncarnationRow, Observer
 from quorate.chaos.virtual.agents.programs import STOP_REASON
 from quorate.chaos.virtual.agents.record import AgentCall, Record, TurnRow
 
 
-def evaluate(record: Record, witness: Witness) -> list[str]:
+def evaluate(record: Record, witness: Observer) -> list[str]:
     """Return all violations."""
     found: list[str] = []
     for rule in (handled_once, nobody_is_over, one_place, effects_apart):
@@ -48,7 +48,7 @@ def handled_once(record: Record) -> Iterator[str]:
             yield f"call {call.id} to {call.name} was answered before its turn had ended"
 
 
-def in_order(record: Record, witness: Witness) -> Iterator[str]:
+def in_order(record: Record, witness: Observer) -> Iterator[str]:
     """Check that messages are handled in order for each sender and receiver.
 
     Turns of an incarnation that has already ended are ignored. A host with a full disk learns of
@@ -94,7 +94,7 @@ def one_place(record: Record) -> Iterator[str]:
             highest[key], where[key] = act.token, act.host
 
 
-def in_its_time(record: Record, witness: Witness) -> Iterator[str]:
+def in_its_time(record: Record, witness: Observer) -> Iterator[str]:
     """Check that no agent acts after its lease has ended or its epoch has been superseded."""
     for act in record.acts:
         lease = witness.leases.get((act.name, act.token), 0)
@@ -133,7 +133,7 @@ def effects_apart(record: Record) -> Iterator[str]:
             latest = row if latest is None or row[1] > latest[1] else latest
 
 
-def strong_once(record: Record, witness: Witness) -> Iterator[str]:
+def strong_once(record: Record, witness: Observer) -> Iterator[str]:
     """Check that acknowledged strong writes appear once, refused ones never, and none twice."""
     counts = {life: Counter(map(int, log)) for life, log in witness.logs.items()}
     everywhere: Counter[int] = Counter()
@@ -159,7 +159,7 @@ def strong_once(record: Record, witness: Witness) -> Iterator[str]:
             )
 
 
-def where_it_is_bound(record: Record, witness: Witness) -> Iterator[str]:
+def where_it_is_bound(record: Record, witness: Observer) -> Iterator[str]:
     """Check that each activation starts on the host to which the group assigned its epoch."""
     for row in record.activated:
         life = witness.lives.get((row.name, row.life))
@@ -172,7 +172,7 @@ def where_it_is_bound(record: Record, witness: Witness) -> Iterator[str]:
             )
 
 
-def fresh_checkpoints(record: Record, witness: Witness) -> Iterator[str]:
+def fresh_checkpoints(record: Record, witness: Observer) -> Iterator[str]:
     """Check that a restored checkpoint comes from the immediately preceding placement."""
     for name, life, kept, restored in record.restored:
         row = witness.lives.get((name, life))
@@ -185,7 +185,7 @@ def fresh_checkpoints(record: Record, witness: Witness) -> Iterator[str]:
             )
 
 
-def reminders_once(record: Record, witness: Witness) -> Iterator[str]:
+def reminders_once(record: Record, witness: Observer) -> Iterator[str]:
     """Check that every reminder fires. `strong_once` checks that it fires only once."""
     for call in record.calls.values():
         if call.kind != "ask" or call.outcome != "ok" or "remind_s" not in call.plan:
@@ -197,7 +197,7 @@ def reminders_once(record: Record, witness: Witness) -> Iterator[str]:
             yield f"the reminder that call {call.id} set in {call.name} did not fire"
 
 
-def failed_moves(record: Record, witness: Witness) -> Iterator[str]:
+def failed_moves(record: Record, witness: Observer) -> Iterator[str]:
     """Check that no agent moves if all calls that could have moved it said `not_applied`."""
     moves = [call for call in record.calls.values() if call.kind == "move"]
     for at, name, host in witness.moves:
@@ -207,7 +207,7 @@ def failed_moves(record: Record, witness: Witness) -> Iterator[str]:
             yield f"{name} moved to {host} at {at:.4f}, but the move failed: {calls[-1].reason}"
 
 
-def ends_have_reasons(record: Record, witness: Witness) -> Iterator[str]:
+def ends_have_reasons(record: Record, witness: Observer) -> Iterator[str]:
     """Check that an agent ends only when it is stopped, is replaced, or fails to start.
 
     A call that said `not_applied` is no reason.

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.chaos.virtual.agents.internals import in_memory, lease_of
-from quorate.chaos.virtual.agents.programs import Programs, agents_of, serves
+from quorate.chaos.virtual.agents.programs import Clients, agents_of, serves
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.hosts.model import envelope as wire
@@ -23,7 +23,7 @@ ENDING_S = 0.2
 """How long after its deadline a call may end."""
 
 
-class Watch:
+class AgentInvariants:
     """Observes all hosts without changing them."""
 
     def __init__(self, world: World) -> None:
@@ -64,7 +64,7 @@ class Watch:
 
     # --- polling ----------------------------------------------------------------------------------
 
-    def check(self, programs: Programs) -> None:
+    def check(self, programs: Clients) -> None:
         """Check the invariants. Called ten times per virtual second."""
         serving = programs.serving()
         for machine in serving:
@@ -110,7 +110,7 @@ class Watch:
                         f"is active on {other} and {machine.id}"
                     )
 
-    def _check_calls(self, programs: Programs) -> None:
+    def _check_calls(self, programs: Clients) -> None:
         """Check that every call ends by its deadline."""
         now = self._world.now
         for call in programs.open_calls:

@@ -39,7 +39,7 @@ class IncarnationRow:
     """(when, host, epoch)"""
 
 
-class Witness:
+class Observer:
     """Tracks incarnations, placements and commits. Violations go to `find(text)`."""
 
     def __init__(self, now: Callable[[], float], find: Callable[[str], object]) -> None:

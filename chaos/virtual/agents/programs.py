@@ -44,7 +44,7 @@ def agents_of(machine: Machine) -> Agents:
 Work = Callable[[Machine, AgentCall], Awaitable[Any]]
 
 
-class Programs:
+class Clients:
     """The clients on all hosts."""
 
     def __init__(self, world: World, mix: Mix, record: Record) -> None:

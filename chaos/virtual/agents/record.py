@@ -54,7 +54,7 @@ class TurnRow:
 
 
 @dataclass(slots=True)
-class Act:
+class FencedOp:
     """A local action that is guarded only by `fence.check()`."""
 
     at: float
@@ -75,7 +75,7 @@ class Effect:
 
 
 @dataclass(slots=True)
-class Activated:
+class ActivationStart:
     """The start of an activation."""
 
     at: float
@@ -93,9 +93,9 @@ class Record:
 
     calls: dict[int, AgentCall] = field(default_factory=dict[int, AgentCall])
     turns: list[TurnRow] = field(default_factory=list[TurnRow])
-    acts: list[Act] = field(default_factory=list[Act])
+    acts: list[FencedOp] = field(default_factory=list[FencedOp])
     effects: list[Effect] = field(default_factory=list[Effect])
-    activated: list[Activated] = field(default_factory=list[Activated])
+    activated: list[ActivationStart] = field(default_factory=list[ActivationStart])
     restored: list[tuple[str, int, int, int]] = field(
         default_factory=list[tuple[str, int, int, int]]
     )

@@ -10,8 +10,8 @@ import random
 from collections.abc import Callable
 
 from quorate.chaos.virtual.agents.internals import in_memory, lease_of
-from quorate.chaos.virtual.agents.observers import Witness
-from quorate.chaos.virtual.agents.programs import Programs, agents_of, serves
+from quorate.chaos.virtual.agents.observers import Observer
+from quorate.chaos.virtual.agents.programs import Clients, agents_of, serves
 from quorate.chaos.virtual.agents.record import AgentCall, Record
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
@@ -34,10 +34,10 @@ async def report(machine: Machine, call: AgentCall) -> object:
     return await agents_of(machine).get(call.name).options(timeout=TIMEOUT_S).report()
 
 
-class Healing:
+class RecoveryChecks:
     """The healing phase of one run, as a sequence of steps."""
 
-    def __init__(self, world: World, programs: Programs, record: Record, witness: Witness) -> None:
+    def __init__(self, world: World, programs: Clients, record: Record, witness: Observer) -> None:
         self._world, self._programs = world, programs
         self._record, self._witness = record, witness
         self._asked: dict[tuple[str, str], AgentCall] = {}

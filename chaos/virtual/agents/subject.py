@@ -7,15 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.virtual.agents.actors import Site, worker_at
+from quorate.chaos.virtual.agents.actors import AgentProcess, worker_at
 from quorate.chaos.virtual.agents.checker import evaluate
 from quorate.chaos.virtual.agents.internals import watch_messages
-from quorate.chaos.virtual.agents.invariants import Watch
+from quorate.chaos.virtual.agents.invariants import AgentInvariants
 from quorate.chaos.virtual.agents.mix import draw
-from quorate.chaos.virtual.agents.observers import Applied, Witness
-from quorate.chaos.virtual.agents.programs import DEADLINE_S, Programs, agents_of
+from quorate.chaos.virtual.agents.observers import Applied, Observer
+from quorate.chaos.virtual.agents.programs import DEADLINE_S, Clients, agents_of
 from quorate.chaos.virtual.agents.record import Record
-from quorate.chaos.virtual.agents.recovery_checks import Healing
+from quorate.chaos.virtual.agents.recovery_checks import RecoveryChecks
 from quorate.chaos.virtual.agents.register import OutsideRegister
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
@@ -37,10 +37,10 @@ class AgentsSubject(Subject):
         self.record = Record()
         rng = random.Random(f"register {options.seed}")
         self.register = OutsideRegister(world.queue, rng, self.record)
-        self.witness = Witness(lambda: world.now, world.find)
-        self.watch = Watch(world)
-        self.programs = Programs(world, self.mix, self.record)
-        self._healing: Healing | None = None
+        self.witness = Observer(lambda: world.now, world.find)
+        self.watch = AgentInvariants(world)
+        self.programs = Clients(world, self.mix, self.record)
+        self._healing: RecoveryChecks | None = None
         self._applied = 0
         """The highest log index that any host has applied."""
 
@@ -90,7 +90,7 @@ class AgentsSubject(Subject):
         incarnation, process = machine.incarnation, (machine.id, machine.lives)
         assert incarnation is not None
         watch_messages(machine, lambda message: self.watch.on_message(machine, message))
-        site = Site(
+        site = AgentProcess(
             host=machine.id,
             incarnation=machine.lives,
             process=incarnation,
@@ -118,7 +118,7 @@ class AgentsSubject(Subject):
 
     def missing(self) -> str:
         if self._healing is None:
-            self._healing = Healing(self.world, self.programs, self.record, self.witness)
+            self._healing = RecoveryChecks(self.world, self.programs, self.record, self.witness)
         return self._healing.missing()
 
     def judge(self) -> list[str]:

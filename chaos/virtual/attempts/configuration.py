@@ -9,7 +9,7 @@ from typing import Any
 
 from quorate.chaos.virtual.attempts.history import BEHAVIOURS, WORK_KINDS
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.nemesis import Trouble, plan
+from quorate.chaos.virtual.nemesis import FaultSpec, plan
 from quorate.chaos.virtual.options import Options
 from quorate.core.retry import Retry
 
@@ -72,7 +72,7 @@ def draw_options(
         for trouble in plan(f"{seed} {fault}", (fault,), FAULTS_PER_S[fault], seconds)
     ]
     for _ in range(rng.randint(1, POISON_ITEMS_MAX) if "poison" in faults else 0):
-        troubles.append(Trouble(rng.uniform(0, seconds / 2), "poison", rng.getrandbits(32)))
+        troubles.append(FaultSpec(rng.uniform(0, seconds / 2), "poison", rng.getrandbits(32)))
     configuration = Configuration(
         retry=Retry(rng.randint(2, 4), delay=rng.choice((0.05, 0.3, 1.0)), delay_max=1.5),
         crashes_max=rng.choice((3, 4)),

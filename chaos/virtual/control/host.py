@@ -22,7 +22,7 @@ from quorate.chaos.control.node import ControlNode
 from quorate.chaos.virtual.disk import MachineDisk
 from quorate.chaos.virtual.group.history import History, Op
 from quorate.chaos.virtual.network import Network
-from quorate.chaos.virtual.time import EventQueue, Hardware, Incarnation
+from quorate.chaos.virtual.time import EventQueue, Incarnation, MachineClock
 
 TICK_S = 0.02
 CLOCK_READ_S = 1e-4
@@ -108,7 +108,7 @@ class UnpatchedMachine:
         self._folder, self._conf, self._writes_per_s = folder, conf, writes_per_s
         self.disk = MachineDisk.fresh(rng)
         self.incarnation: Incarnation | None = None
-        self.hardware = Hardware(queue, skew_s=0.0, rate=1.0)
+        self.hardware = MachineClock(queue, skew_s=0.0, rate=1.0)
         self.calls = True
         self.exceptions = 0
         network.add(self)

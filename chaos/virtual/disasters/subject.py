@@ -23,7 +23,7 @@ from quorate.chaos.virtual.faults import USUAL
 from quorate.chaos.virtual.group.subject import draw_raft, small_raft
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.mixed.configuration import MIXED
-from quorate.chaos.virtual.nemesis import Nemesis, Trouble
+from quorate.chaos.virtual.nemesis import FaultSpec, Nemesis
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
@@ -70,12 +70,12 @@ class DisastersSubject(Subject):
         self._healing = self._heal()
 
     @classmethod
-    def planned(cls, options: Options) -> list[Trouble]:
+    def planned(cls, options: Options) -> list[FaultSpec]:
         rng = random.Random(f"disasters plan {options.seed}")
         drawn = rng.choices(list(DISASTERS), WEIGHTS, k=rng.choice((1, 1, 2)))
         kinds: Sequence[str] = options.more.get("disasters", drawn)
         times = sorted(rng.uniform(0.2, 0.6) * options.seconds for _ in kinds)
-        return [Trouble(*one, rng.getrandbits(32)) for one in zip(times, kinds, strict=True)]
+        return [FaultSpec(*one, rng.getrandbits(32)) for one in zip(times, kinds, strict=True)]
 
     def changes(self) -> tuple[Change, ...]:
         if MIXED in self.options.subjects:

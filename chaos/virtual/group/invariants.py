@@ -20,7 +20,7 @@ TURNS_PER_S_MAX = 20_000
 
 
 @dataclass(slots=True)
-class Promise:
+class ReportedState:
     """The term, vote and entries that a host has reported, and must keep across a restart."""
 
     term: int = 0
@@ -33,7 +33,7 @@ class Promise:
 
 
 @dataclass(slots=True)
-class Truth:
+class AppliedEntry:
     """One entry as the first host applied it."""
 
     term: int
@@ -45,7 +45,7 @@ def _holds(journal: Journal, index: int, term: int) -> bool:
     return index <= journal.base_index or journal.term_at(index) == term
 
 
-class Watch:
+class RaftInvariants:
     """Collects violations in order. `stop` is called after each one."""
 
     def __init__(
@@ -55,9 +55,9 @@ class Watch:
         self._transcript = transcript
         self._stop = stop
         self.findings: list[str] = []
-        self.truth: dict[int, Truth] = {}
+        self.truth: dict[int, AppliedEntry] = {}
         self.leaders: dict[int, str] = {}
-        self.promises: dict[str, Promise] = {}
+        self.promises: dict[str, ReportedState] = {}
         self.leader_changes = 0
         self.surprises: set[str] = set()
         """Hosts whose data folder was replaced without the leader knowing yet."""
@@ -84,7 +84,7 @@ class Watch:
         """
         truth = self.truth.get(index)
         if truth is None:
-            self.truth[index] = Truth(term, digest, host)
+            self.truth[index] = AppliedEntry(term, digest, host)
             for session, sequence, result in results:
                 wrong = self._history.applied(index, session, sequence, result)
                 if wrong is not None:
@@ -110,7 +110,7 @@ class Watch:
     def on_started(self, host: str, journal: Journal) -> None:
         """Check that a restart keeps the term, the vote and every acknowledged entry."""
         self._commits[host] = 0
-        promise = self.promises.setdefault(host, Promise())
+        promise = self.promises.setdefault(host, ReportedState())
         if journal.getCurrentTerm() < promise.term:
             self.find(f"{host} forgot term {promise.term} in a restart")
         vote, term = journal.getVotedForNodeId(), journal.getCurrentTerm()
@@ -120,7 +120,7 @@ class Watch:
 
     def on_kill(self, host: str, journal: Journal) -> None:
         """Stop requiring an entry that a newer leader replaced before the crash."""
-        promise = self.promises.setdefault(host, Promise())
+        promise = self.promises.setdefault(host, ReportedState())
         if journal.getCurrentTerm() > promise.acked_in and not _holds(journal, *promise.acked):
             promise.acked = (0, 0)
 
@@ -137,7 +137,7 @@ class Watch:
 
     def on_sent(self, host: str, message: dict[str, Any], journal: Journal) -> None:
         """Check that an outgoing acknowledgement is durable, and record what the host promised."""
-        promise = self.promises.setdefault(host, Promise())
+        promise = self.promises.setdefault(host, ReportedState())
         kind, term = message.get("type"), message.get("term")
         if kind in ("submit", "read_index", "pre_vote") or not isinstance(term, int):
             return

@@ -31,7 +31,7 @@ STOPPED_WITHIN_S = 0.05
 
 
 @dataclass(slots=True, eq=False)
-class Holding:
+class CriticalSection:
     """One critical section in progress."""
 
     machine: Machine
@@ -40,12 +40,12 @@ class Holding:
     token: int
 
 
-class Lockers:
+class LockClients:
     """The lock clients on all hosts."""
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._inside: dict[str, list[Holding]] = {name: [] for name in NAMES}
+        self._inside: dict[str, list[CriticalSection]] = {name: [] for name in NAMES}
         self._tokens: dict[str, int] = dict.fromkeys(NAMES, 0)
         self.granted = 0
         self.over = False
@@ -65,7 +65,7 @@ class Lockers:
             lock, holding = host.lock(name, ttl=rng.choice(TTLS_S), timeout=3.0), None
             try:
                 async with lock:
-                    holding = Holding(machine, machine.lives, lock, lock.token)
+                    holding = CriticalSection(machine, machine.lives, lock, lock.token)
                     self._enter(name, holding)
                     try:
                         await asyncio.sleep(rng.uniform(0.0, 1.0))
@@ -83,7 +83,7 @@ class Lockers:
         newest = max((host.machine for host in hosts), key=lambda one: one.revision, default=None)
         return newest is not None and lock._owner in holders.holding(newest.lock(lock.name))
 
-    def _enter(self, name: str, holding: Holding) -> None:
+    def _enter(self, name: str, holding: CriticalSection) -> None:
         if holding.lock.lost:
             return
         self.granted += 1

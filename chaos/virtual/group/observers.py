@@ -1,4 +1,5 @@
-"""Subclasses of product classes that report Raft events to `Watch` without changing behaviour.
+"""Subclasses of product classes that report Raft events to `RaftInvariants` without changing
+behaviour.
 
 Every value is written only once, so a log entry is matched to its operation by value.
 """
@@ -8,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.virtual.group.history import History
-from quorate.chaos.virtual.group.invariants import Watch
+from quorate.chaos.virtual.group.invariants import RaftInvariants
 from quorate.chaos.virtual.links import VirtualLinks
 from quorate.core import codec
 from quorate.core.machine import ops
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from quorate.chaos.patches import Change
 
 
-def telling(watch: Watch, history: History) -> tuple[Change, ...]:
+def telling(watch: RaftInvariants, history: History) -> tuple[Change, ...]:
     """Return the patches that make hosts report to `watch`."""
     journals: dict[str, Journal] = {}
 

@@ -13,8 +13,8 @@ from quorate.chaos.virtual.group import checks
 from quorate.chaos.virtual.group.clients import HUGE_BYTES, Callers, draw_load
 from quorate.chaos.virtual.group.faults import FAULTS
 from quorate.chaos.virtual.group.history import History, Op
-from quorate.chaos.virtual.group.invariants import Watch
-from quorate.chaos.virtual.group.locks import Lockers
+from quorate.chaos.virtual.group.invariants import RaftInvariants
+from quorate.chaos.virtual.group.locks import LockClients
 from quorate.chaos.virtual.group.observers import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
@@ -47,7 +47,7 @@ class GroupSubject(Subject):
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
         self.history = History()
-        self.watch = Watch(self.history, world.transcript, self._on_finding)
+        self.watch = RaftInvariants(self.history, world.transcript, self._on_finding)
         rng = random.Random(f"{self.name} {options.seed}")
         load = options.more.get("load")
         drawn = draw_load(rng)
@@ -60,7 +60,7 @@ class GroupSubject(Subject):
         self.callers = Callers(world, self.history, replace(drawn, **load) if load else drawn)
         self._raft = draw_raft(rng)
         self._counted_at = 0.0
-        self.lockers = Lockers(world)
+        self.lockers = LockClients(world)
         self._fresh: dict[str, Op] = {}
         self._quiet_since: float | None = None
         self._quiet_term = 0
@@ -146,7 +146,7 @@ class GroupSubject(Subject):
         """Return whether all hosts have caught up.
 
         Other subjects keep the log growing, so with them the hosts only need to reach a fixed
-        index. `Watch` compares their states entry by entry.
+        index. `RaftInvariants` compares their states entry by entry.
         """
         if len(self.options.subjects) == 1:
             return len({host.machine.digest for host in hosts}) == 1

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.liveness.faults import FAULTS
-from quorate.chaos.virtual.nemesis import Trouble
-from quorate.chaos.virtual.network import Weather
+from quorate.chaos.virtual.nemesis import FaultSpec
+from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.options import Options
 from quorate.core.errors import UsageError
 from quorate.core.wire.limits import WireLimits
@@ -83,7 +83,7 @@ def draw_options(
         leader_is_faulty=rng.random() < 0.65,
     )
     chosen = replace(drawn, **conditions)
-    fault = Trouble(WARM_UP_S, rng.choice(faults), rng.getrandbits(32))
+    fault = FaultSpec(WARM_UP_S, rng.choice(faults), rng.getrandbits(32))
     return replace(
         draw(seed, (LIVENESS,), seconds=WARM_UP_S + AGENT_RECOVERY_S + seconds, hosts=hosts),
         troubles=(fault,),
@@ -93,7 +93,7 @@ def draw_options(
     )
 
 
-def default_weather(round_trip_s: float) -> Weather:
+def default_weather(round_trip_s: float) -> LinkProfile:
     """Describe links that have the product's own queue and buffer sizes.
 
     Args:
@@ -103,7 +103,7 @@ def default_weather(round_trip_s: float) -> Weather:
         The value for `Options.weather`.
     """
     limits = WireLimits()
-    return Weather(
+    return LinkProfile(
         delay_min_s=round_trip_s * 0.45,
         delay_max_s=round_trip_s * 0.55,
         bytes_per_s=math.inf,  # each link has its own bandwidth

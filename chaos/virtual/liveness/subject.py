@@ -8,7 +8,7 @@ from functools import partial
 
 import quorate
 from quorate.chaos.patches import Change
-from quorate.chaos.virtual.invariants import Guard
+from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.liveness.checker import OPERATIONS, Call, Checker
 from quorate.chaos.virtual.liveness.client import Client
 from quorate.chaos.virtual.liveness.configuration import (
@@ -41,7 +41,7 @@ class LivenessSubject(Subject):
         super().__init__(world, options)
         self._conditions: Conditions = options.more["conditions"]
         self._rng = random.Random(f"liveness calls {options.seed}")
-        self._guard, self._checker = Guard(world), Checker(self._conditions)
+        self._guard, self._checker = InvariantChecker(world), Checker(self._conditions)
         self.troubles = {kind: partial(self._inject, kind) for kind in FAULTS}
         self._clients: dict[str, Client] = {}
         self._fault = "no fault"

@@ -11,7 +11,7 @@ from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.missing_shards import AbsentMembers
 from quorate.consistency.ring.rebalancer import Rebalancer
-from quorate.consistency.store.forward import Forward
+from quorate.consistency.store.forward import StoreRpc
 from quorate.core.errors import Overloaded
 from quorate.core.group.proposer import Proposer
 from quorate.hosts.runtime.runtime import Runtime
@@ -20,7 +20,7 @@ from quorate.hosts.runtime.runtime import Runtime
 def probes(world: World) -> tuple[Change, ...]:
     """Return the wrappers, which report to `world.reached`."""
     collect: Any = vars(Collector)["_collect"]
-    write = Forward.write
+    write = StoreRpc.write
     add = Proposer.add
     epochs = {0, 1}
 
@@ -56,7 +56,7 @@ def probes(world: World) -> tuple[Change, ...]:
             if _keys_move(world):
                 world.reached("tombstone collected during a move")
 
-    async def counted_write(forward: Forward, *args: Any) -> Any:
+    async def counted_write(forward: StoreRpc, *args: Any) -> Any:
         receipt = await write(forward, *args)
         if receipt is None:
             world.reached("write kept for unreachable owners")
@@ -72,7 +72,7 @@ def probes(world: World) -> tuple[Change, ...]:
     return (
         (Proposer, "add", counted_add),
         (Collector, "_collect", counted_collect),
-        (Forward, "write", counted_write),
+        (StoreRpc, "write", counted_write),
         counted(Rebalancer, "on_ring", "ring change", is_new),
         counted(Rebalancer, "heard_report", "digest repair", repaired),
         counted(Rebalancer, "sync_needed", "store log limit reached", always),

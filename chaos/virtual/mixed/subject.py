@@ -8,7 +8,7 @@ import random
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.group.subject import GroupSubject, draw_raft, small_raft
-from quorate.chaos.virtual.invariants import Guard
+from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.mixed.configuration import MIXED
 from quorate.chaos.virtual.mixed.probes import probes
 from quorate.chaos.virtual.options import Options
@@ -30,7 +30,7 @@ class MixedSubject(Subject):
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
-        self._guard = Guard(world)
+        self._guard = InvariantChecker(world)
 
     def settings(self) -> dict[str, float]:
         settings = {"store_dead_after_s": load_of(self.options).dead_after_s}

@@ -28,7 +28,7 @@ from quorate.chaos.virtual.programs.history import HISTORIES, History, Violation
 from quorate.chaos.virtual.programs.report import report
 from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.programs.syntax import walk
-from quorate.chaos.virtual.time import Hardware, Process
+from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.runs import execution, local_runs
@@ -136,7 +136,7 @@ class _Simulation:
     def run(self) -> list[Verdict]:
         world = self._world
         incarnation = Process(
-            world.queue, Hardware(world.queue, skew_s=0, rate=1), clock_offset_s=0
+            world.queue, MachineClock(world.queue, skew_s=0, rate=1), clock_offset_s=0
         )
         loop = IncarnationLoop(incarnation, lambda text: world.on_trouble("client", text))
         HISTORIES.update(self._histories)

@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.chaos.virtual.stores import recovery_checks
 from quorate.chaos.virtual.stores.host_calls import HostCalls
-from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.world import World
 from quorate.consistency.store.views import View
 from quorate.core import codec
@@ -30,7 +30,7 @@ MARK = 1_000_000
 class Audit:
     """Call `leave_tombstones`, later `update_all`, and `check` once the replicas have converged."""
 
-    def __init__(self, world: World, watch: Watch, hosts: Mapping[str, HostCalls]) -> None:
+    def __init__(self, world: World, watch: Oracle, hosts: Mapping[str, HostCalls]) -> None:
         self._world, self._watch, self._hosts = world, watch, hosts
         self._rng = random.Random(f"audit {world.seed}")
         self._open: list[str] = []

@@ -22,7 +22,7 @@ WRITES: tuple[Kind, ...] = ("put", "delete", "operate", "strong_put", "promote",
 
 
 @dataclass(slots=True)
-class Seen:
+class ObservedRead:
     """The result of a read."""
 
     value: Any
@@ -71,7 +71,7 @@ class Call:
     """The key's version after a strong write."""
     holders: tuple[str, ...] = ()
     achieved_durable: bool = False
-    seen: Seen | None = None
+    seen: ObservedRead | None = None
     on_owner: bool = True
     """Whether the calling host owned the key when the call began."""
     degraded: bool = False
@@ -87,7 +87,7 @@ class Call:
 
 
 @dataclass(slots=True, eq=False)
-class Made:
+class Edit:
     """One update of the local plane, as a replica made it."""
 
     host: str
@@ -124,7 +124,7 @@ class Calls:
     all: list[Call] = field(default_factory=list[Call])
     events: list[tuple[Call, bool]] = field(default_factory=list[tuple[Call, bool]])
     """The starts (False) and ends (True) of all calls, in order."""
-    made: dict[Dot, Made] = field(default_factory=dict[Dot, Made])
+    made: dict[Dot, Edit] = field(default_factory=dict[Dot, Edit])
 
     def begin(self, call: Call) -> None:
         self.all.append(call)

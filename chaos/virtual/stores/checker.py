@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.chaos.virtual.stores import settings
-from quorate.chaos.virtual.stores.calls import Call, Made
-from quorate.chaos.virtual.stores.host_view import Place
-from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.calls import Call, Edit
+from quorate.chaos.virtual.stores.host_view import HostView
+from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.stores.record import Record, at_rest, operation_of, update_of
 from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEMS
 from quorate.consistency.check import convergence, linearizability, session, staleness
@@ -37,7 +37,7 @@ def findings_of(what: str, verdict: Verdict) -> list[str]:
 # --- calls ----------------------------------------------------------------------------------------
 
 
-def evaluate(watch: Watch) -> list[str]:
+def evaluate(watch: Oracle) -> list[str]:
     """Return the violations in the calls of a run."""
     record = Record(watch.calls, watch.strong_writes())
     return [*_sessions(record), *_bounded(record), *_strong(record), *_ledgers(record)]
@@ -112,7 +112,7 @@ def _ledgers(record: Record) -> list[str]:
 # --- final state ----------------------------------------------------------------------------------
 
 
-def survived(watch: Watch) -> bool:
+def survived(watch: Oracle) -> bool:
     """Check the data of every owner after convergence. Return False if there was a violation."""
     record = Record(watch.calls, watch.strong_writes())
     names = sorted({(made.store, made.key) for made in watch.calls.made.values()})
@@ -128,16 +128,16 @@ def survived(watch: Watch) -> bool:
     return not found
 
 
-def _owners(watch: Watch, store: str, key: str) -> list[Place]:
+def _owners(watch: Oracle, store: str, key: str) -> list[HostView]:
     first = watch.places[watch.ring.hosts[0]]
     return [watch.places[host_id] for host_id in first.data.owners(store, key)]
 
 
-Shape = Callable[[Watch, Place, list[Made]], tuple[list[tuple[str, Any]], Any]]
+Shape = Callable[[Oracle, HostView, list[Edit]], tuple[list[tuple[str, Any]], Any]]
 """Maps a host and a key's updates to each update's (operation, value) and the host's value."""
 
 
-def _one_key(watch: Watch, record: Record, store: str, key: str, shape: Shape) -> list[str]:
+def _one_key(watch: Oracle, record: Record, store: str, key: str, shape: Shape) -> list[str]:
     made = record.made(f"{store}/{key}")
     operations: list[Operation] = []
     reads: list[Operation] = []
@@ -160,13 +160,13 @@ def _one_key(watch: Watch, record: Record, store: str, key: str, shape: Shape) -
     return findings_of("at rest", convergence.check(history))
 
 
-def _read(watch: Watch, host: Place, store: str, key: str, f: str, shown: Any) -> Operation:
+def _read(watch: Oracle, host: HostView, store: str, key: str, f: str, shown: Any) -> Operation:
     now = watch.now()
     process, name = f"{f} {host.id}", f"{store}/{key}"
     return Operation(0, process, f, name, None, 0, now, "ok", shown, end=now, host=host.id)
 
 
-def _value(watch: Watch, host: Place, store: str, key: str) -> Any:
+def _value(watch: Oracle, host: HostView, store: str, key: str) -> Any:
     """Return the key's value on the host's local plane."""
     merge = settings.merge_of(host.id) if store == "merged" else None
     state = host.data.read(store, key)
@@ -174,12 +174,12 @@ def _value(watch: Watch, host: Place, store: str, key: str) -> Any:
     return None if view.value is None else codec.decode_value(view.value)
 
 
-def _entries(host: Place, store: str, key: str) -> list[RegisterEntry]:
+def _entries(host: HostView, store: str, key: str) -> list[RegisterEntry]:
     state = host.data.read(store, key)
     return state.entries if isinstance(state, RegisterState) else []
 
 
-def _feed(host: Place, store: str, key: str) -> list[Any]:
+def _feed(host: HostView, store: str, key: str) -> list[Any]:
     """Return the key's losing values in the host's conflict feed."""
     lost: list[Any] = []
     for _, conflict in host.data.conflicts(store, limit=10_000):
@@ -188,7 +188,7 @@ def _feed(host: Place, store: str, key: str) -> list[Any]:
     return lost
 
 
-def _lost_feed(watch: Watch, store: str, key: str) -> list[Any]:
+def _lost_feed(watch: Oracle, store: str, key: str) -> list[Any]:
     """Return the key's losing values in conflict feeds that were lost with their disks."""
     lost: list[Any] = []
     for conflict in watch.lost_conflicts:
@@ -197,14 +197,14 @@ def _lost_feed(watch: Watch, store: str, key: str) -> list[Any]:
     return lost
 
 
-def _replaced(one: Made, by: Made) -> bool:
+def _replaced(one: Edit, by: Edit) -> bool:
     """Return whether the update `by` causally follows `one`."""
     actor, seq = one.dot
     follows = by.dot[0] == actor and by.dot[1] > seq  # even if the key was dropped in between
     return by is not one and (follows or by.overwrote.get(actor, 0) >= seq)
 
 
-def _collected(watch: Watch, made: Made) -> bool:
+def _collected(watch: Oracle, made: Edit) -> bool:
     """Return whether an update is a collected tombstone, which can no longer conflict."""
     actor, seq = made.dot
     return made.is_delete and watch.collected().get(actor, 0) >= seq
@@ -217,14 +217,14 @@ def _plain(entry: RegisterEntry) -> Any:
     return codec.decode_value(entry.value)
 
 
-def _written(made: Made) -> Any:
+def _written(made: Edit) -> Any:
     return ["deleted", *made.dot] if made.is_delete else made.value
 
 
 # --- key types ------------------------------------------------------------------------------------
 
 
-def _last(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _last(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     """Describe a last-writer-wins register.
 
     If it has no entry, its value is the collected tombstone. That is the newest update, ignoring
@@ -240,7 +240,7 @@ def _last(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, 
     return words, _written(top) if top.is_delete else None
 
 
-def _siblings(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _siblings(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     """Describe a register with siblings: all its values, and the tombstones that were not replaced.
 
     Clients cannot tell whether a host has collected a tombstone.
@@ -257,7 +257,7 @@ def _siblings(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[s
     return words, shown
 
 
-def _merged(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _merged(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     """Describe a merged register, to which each update adds its own number."""
     owns = {call.dot: call.own for call in watch.calls.all if call.dot is not None}
     words: list[tuple[str, Any]] = []
@@ -269,12 +269,12 @@ def _merged(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str
     return words, _value(watch, host, made[0].store, made[0].key) or []
 
 
-def _counter(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _counter(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     words = [(op, arguments[0] if arguments else 1) for _, op, arguments in map(_operation, made)]
     return words, _value(watch, host, made[0].store, made[0].key) or 0
 
 
-def _elements(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _elements(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     """Describe a set, or a map by its fields."""
     words: list[tuple[str, Any]] = []
     for _, op, arguments in map(_operation, made):
@@ -283,7 +283,7 @@ def _elements(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[s
     return words, sorted(shown)
 
 
-def _sequence(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _sequence(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     """Describe a sequence of unique items."""
     words: list[tuple[str, Any]] = []
     for _, op, arguments in map(_operation, made):
@@ -292,7 +292,7 @@ def _sequence(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[s
     return words, _value(watch, host, made[0].store, made[0].key) or []
 
 
-def _texts(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str, Any]], Any]:
+def _texts(watch: Oracle, host: HostView, made: list[Edit]) -> tuple[list[tuple[str, Any]], Any]:
     """Describe long inserts, which must be complete or absent.
 
     An insert that was not acknowledged, or whose only disk was lost, may be partial.
@@ -309,7 +309,7 @@ def _texts(watch: Watch, host: Place, made: list[Made]) -> tuple[list[tuple[str,
     return words, shown
 
 
-def _operation(made: Made) -> tuple[str, str, list[Any]]:
+def _operation(made: Edit) -> tuple[str, str, list[Any]]:
     kind, op, arguments = made.value
     return kind, op, arguments
 
@@ -328,7 +328,7 @@ SHAPES: dict[str, Shape] = {
 """By store name, or by store name and key prefix."""
 
 
-def _winner(watch: Watch, record: Record, key: str) -> list[str]:
+def _winner(watch: Oracle, record: Record, key: str) -> list[str]:
     """Check that no surviving acknowledged write has a higher stamp than the visible value.
 
     Collected tombstones are exempt, because a host whose clock was set back may write below them.

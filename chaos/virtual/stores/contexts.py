@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from quorate.chaos.virtual.stores.calls import Made, Vector
+from quorate.chaos.virtual.stores.calls import Edit, Vector
 from quorate.consistency.replica.states import KeyState, RegisterState
 
 LAST_WINS = ("last",)
 
 
-def covers(state: KeyState, made: Made) -> bool:
+def covers(state: KeyState, made: Edit) -> bool:
     """Return whether the key's state has seen the update, or wins over it by last-writer-wins."""
     actor, seq = made.dot
     if not isinstance(state, RegisterState):

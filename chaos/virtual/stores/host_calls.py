@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.virtual.stores import settings
-from quorate.chaos.virtual.stores.calls import Call, Outcome, Seen
-from quorate.chaos.virtual.stores.host_view import Place
-from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.calls import Call, ObservedRead, Outcome
+from quorate.chaos.virtual.stores.host_view import HostView
+from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import reads
 from quorate.consistency.store.levels import bounded
@@ -23,7 +23,7 @@ from quorate.hosts.host import Host
 Done = Callable[[Call, bytes | None], object]
 
 
-class SeeingStore(Store):
+class InstrumentedStore(Store):
     """A store that also exposes the causal metadata of a read."""
 
     def __init__(self, store: Store) -> None:
@@ -40,23 +40,23 @@ class SeeingStore(Store):
 class HostCalls:
     """The open calls on one machine, across restarts of its host."""
 
-    def __init__(self, place: Place, watch: Watch) -> None:
+    def __init__(self, place: HostView, watch: Oracle) -> None:
         self.place, self._watch = place, watch
         self.id = place.id
         self._open: dict[int, tuple[Call, Done]] = {}
-        self._stores: tuple[Host | None, dict[str, SeeingStore]] = (None, {})
+        self._stores: tuple[Host | None, dict[str, InstrumentedStore]] = (None, {})
         """The opened stores, and the host that they belong to."""
 
     @property
     def serves(self) -> bool:
         return self.place.serves
 
-    def open_stores(self) -> dict[str, SeeingStore]:
+    def open_stores(self) -> dict[str, InstrumentedStore]:
         """Return the run's stores on the current host, opening them if necessary."""
         host, found = self.place.machine.host, self._stores
         assert host is not None
         if found[0] is not host:
-            opened: dict[str, SeeingStore] = {}
+            opened: dict[str, InstrumentedStore] = {}
             for kind in self._watch.stores:
                 merges = kind.resolver == "merge"
                 store = host.store(
@@ -67,7 +67,7 @@ class HostCalls:
                     merge=settings.merge_of(host.id) if merges else None,
                     merge_samples=settings.SAMPLES if merges else None,
                 )
-                opened[kind.name] = SeeingStore(store)
+                opened[kind.name] = InstrumentedStore(store)
             found = self._stores = (host, opened)  # cache only a complete set
         return found[1]
 
@@ -180,7 +180,7 @@ class HostCalls:
         timeout = self._left_s(call)
         self._record_receipt(call, await store.promote(call.key, timeout=timeout, session=session))
 
-    async def _get(self, store: SeeingStore, call: Call, session: Session | None) -> None:
+    async def _get(self, store: InstrumentedStore, call: Call, session: Session | None) -> None:
         level: Any = {"bounded": bounded(ms=max(1, call.bound_ms)), "strong": "linearizable"}.get(
             call.level, call.level
         )
@@ -197,7 +197,7 @@ class HostCalls:
         context = self._watch.seen(self._watch.places[host].data, call.store, call.key)
         for actor, seq in self._watch.collected().items():
             context[actor] = max(seq, context.get(actor, 0))
-        call.seen = Seen(value, siblings, view.version, view.type, view.saw, host, context)
+        call.seen = ObservedRead(value, siblings, view.version, view.type, view.saw, host, context)
 
     def _record_receipt(self, call: Call, receipt: Receipt) -> None:
         """Copy the fields of a receipt to the call's record."""

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.storage.disk_model import Op
-from quorate.chaos.virtual.stores.calls import Made
+from quorate.chaos.virtual.stores.calls import Edit
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.core.storage.engine import Engine
@@ -19,7 +19,7 @@ from quorate.core.storage.engine import Engine
 Vector = dict[int, int]
 
 
-class Place:
+class HostView:
     """One machine's replica, and the updates that its disk has held."""
 
     def __init__(self, machine: Machine) -> None:
@@ -104,7 +104,7 @@ class Place:
             self.upto[actor] = max(seq, self.upto.get(actor, 0))
             self.ever[actor] = max(seq, self.ever.get(actor, 0))
 
-    def may_reuse(self, made: Made, places: Iterable[Place]) -> bool:
+    def may_reuse(self, made: Edit, places: Iterable[HostView]) -> bool:
         """Whether a rollback of this host erased the only trace of the update's number."""
         actor, seq = made.dot
         others = (place for place in places if place is not self)

@@ -15,10 +15,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorate.chaos.virtual.stores.calls import Call, Calls, Dot, Made, Vector
+from quorate.chaos.virtual.stores.calls import Call, Calls, Dot, Edit, Vector
 from quorate.chaos.virtual.stores.contexts import context_of, covers
-from quorate.chaos.virtual.stores.host_view import Place
-from quorate.chaos.virtual.stores.record import StrongWritten
+from quorate.chaos.virtual.stores.host_view import HostView
+from quorate.chaos.virtual.stores.record import RecordedStrongWrite
 from quorate.chaos.virtual.stores.settings import RETAINED_RECORDS, Load
 from quorate.consistency.merkle.messages import STATE_DEPTH
 from quorate.consistency.replica import batches
@@ -31,7 +31,7 @@ from quorate.core.machine.write_batch import STORE_PREFIX
 
 
 @dataclass(slots=True)
-class Known:
+class ObservedState:
     """The last observed state of one host."""
 
     applied: Vector = field(default_factory=dict[int, int])
@@ -44,13 +44,13 @@ class Known:
     members: set[str] = field(default_factory=set[str])
 
 
-class Watch:
+class Oracle:
     """Observes all replicas. `places` is by host ID, and violations go to `find`."""
 
     def __init__(
         self,
         calls: Calls,
-        places: Mapping[str, Place],
+        places: Mapping[str, HostView],
         now: Callable[[], float],
         find: Callable[[str], object],
         load: Load,
@@ -59,15 +59,15 @@ class Watch:
         self._log_overflows = load.retained_records < RETAINED_RECORDS
         self.calls, self.places = calls, places
         self.now, self.find = now, find
-        self.known: dict[str, Known] = {}
+        self.known: dict[str, ObservedState] = {}
         self.ring = Ring(0, ())
         """The newest ring that any host has seen."""
-        self.strong: dict[str, dict[int, StrongWritten]] = {}
+        self.strong: dict[str, dict[int, RecordedStrongWrite]] = {}
         """Store and key -> its strong writes by version."""
         self._reported: dict[str, list[Conflict]] = {}
         self.lost_conflicts: list[Conflict] = []
         """The entries of conflict feeds that were lost with their disks."""
-        self._by_actor: dict[int, list[Made]] = {}
+        self._by_actor: dict[int, list[Edit]] = {}
         self._collected: Vector = {}
         self._ever: dict[str, Vector] = {}
         """The most that each host has ever applied, on any of its disks."""
@@ -79,7 +79,7 @@ class Watch:
         self._lost_a_disk = False
         self._deleted_at: dict[str, float] = {}
 
-    def opened(self) -> list[Place]:
+    def opened(self) -> list[HostView]:
         """Return the machines that have ever opened their stores."""
         return [place for place in self.places.values() if place.replica is not None]
 
@@ -119,13 +119,13 @@ class Watch:
     def on_strong(self, namespace: str, key: str, version: int, stamp: int, data: Any) -> None:
         """Record a strong write, and check that all hosts apply it with the same result."""
         value = None if data is None else codec.decode_value(data)
-        written = StrongWritten(version, stamp, value)
+        written = RecordedStrongWrite(version, stamp, value)
         name = f"{namespace.removeprefix(STORE_PREFIX)}/{key}"
         known = self.strong.setdefault(name, {}).setdefault(version, written)
         if known != written:
             self.find(f"strong write {version} of {name} has two results: {known} and {written}")
 
-    def strong_writes(self) -> dict[str, list[StrongWritten]]:
+    def strong_writes(self) -> dict[str, list[RecordedStrongWrite]]:
         """Return the strong writes of each store and key, in order."""
         return {
             name: [one for _, one in sorted(all_.items())] for name, all_ in self.strong.items()
@@ -133,9 +133,9 @@ class Watch:
 
     # --- restarts and disks -----------------------------------------------------------------------
 
-    def on_started(self, host: Place) -> None:
+    def on_started(self, host: HostView) -> None:
         """Check that a restart keeps all applied updates."""
-        known = self.known.setdefault(host.id, Known())
+        known = self.known.setdefault(host.id, ObservedState())
         applied = host.data.applied
         for actor, seq in known.applied.items():
             if applied.get(actor, 0) < seq:
@@ -147,14 +147,14 @@ class Watch:
         known.began = {host.data.actor: host.data.head}
         self._forget_lost(host)
 
-    def _forget_lost(self, host: Place) -> None:
+    def _forget_lost(self, host: HostView) -> None:
         """Forget updates that were only in memory, unless a flushed state kept them.
 
         No other host saw them, so their dots may be reused.
         """
         for actor in host.data.identity.own:
             rows = self._by_actor.get(actor, [])
-            kept: list[Made] = []
+            kept: list[Edit] = []
             while rows and rows[-1].dot[1] > max(host.upto.get(actor, 0), host.data.head):
                 made = rows.pop()
                 state = host.data.read(made.store, made.key)
@@ -164,7 +164,7 @@ class Watch:
                     self.calls.made.pop(made.dot, None)
             rows.extend(reversed(kept))
 
-    def on_killed(self, host: Place) -> None:
+    def on_killed(self, host: HostView) -> None:
         if not host.lives:
             return
         if host.running:
@@ -178,10 +178,10 @@ class Watch:
         """Return the acknowledged updates on the disk of a stopped host."""
         return set(self.known[host_id].held) if host_id in self.known else set()
 
-    def on_wiped(self, host: Place, held: set[Dot] | None = None) -> None:
+    def on_wiped(self, host: HostView, held: set[Dot] | None = None) -> None:
         """Excuse the loss of updates only on this disk, unless its older copy `held` them."""
         lost = self.held_by(host.id)
-        self.known[host.id] = Known(held=held or set())
+        self.known[host.id] = ObservedState(held=held or set())
         if held is None:
             host.on_wiped()
         else:
@@ -204,18 +204,18 @@ class Watch:
         """Record an entry of a host's conflict feed."""
         self._reported.setdefault(host_id, []).append(conflict)
 
-    def _holds(self, host: Place, made: Made) -> bool:
+    def _holds(self, host: HostView, made: Edit) -> bool:
         """Return whether this acknowledged update is on a host's disk, running or not."""
         if not host.lives:
             return made.dot in self.known[host.id].held
         return self._has(host, made)
 
-    def _removed(self, host: Place, made: Made) -> bool:
+    def _removed(self, host: HostView, made: Edit) -> bool:
         """Whether the update left the cluster with the members that held it."""
         holders = {other.id for other in self.opened() if self._holds(other, made)}
         return bool(holders) and holders.isdisjoint(host.data.key_owners.members)
 
-    def _has(self, host: Place, made: Made) -> bool:
+    def _has(self, host: HostView, made: Edit) -> bool:
         actor, seq = made.dot
         if not made.sure or host.data.applied.get(actor, 0) < seq:
             return False
@@ -228,7 +228,7 @@ class Watch:
 
     # --- updates --------------------------------------------------------------------------------
 
-    def on_made(self, made: Made) -> None:
+    def on_made(self, made: Edit) -> None:
         """Record a new update, and check that its dot is unused."""
         actor, seq = made.dot
         rows = self._by_actor.setdefault(actor, [])
@@ -269,7 +269,7 @@ class Watch:
                     f"{self.places[holder].ever.get(actor, 0)}"
                 )
 
-    def on_sent(self, host: Place, peer: str, message: dict[str, Any]) -> None:
+    def on_sent(self, host: HostView, peer: str, message: dict[str, Any]) -> None:
         """Check that the updates that a host pushes or acknowledges are on its disk."""
         if message.get("type") != "st":
             return
@@ -293,7 +293,7 @@ class Watch:
                         f"at {upto.get(actor, 0)}"
                     )
 
-    def _check_shown(self, host: Place, peer: str, states: list[list[Any]]) -> None:
+    def _check_shown(self, host: HostView, peer: str, states: list[list[Any]]) -> None:
         """Check that a host's own updates in states sent for repair are on its disk.
 
         Otherwise, a crash could cause their numbers to be reused. Earlier actors issue no new
@@ -312,7 +312,7 @@ class Watch:
 
     # --- polling ----------------------------------------------------------------------------------
 
-    def check(self, host: Place) -> None:
+    def check(self, host: HostView) -> None:
         """Check one running host. Called periodically, and before a kill."""
         replica, known = host.data, self.known[host.id]
         applied = replica.applied
@@ -334,7 +334,7 @@ class Watch:
         self._check_applied(host, known)
         self._check_hints(host)
 
-    def _excuse_forced_removals(self, host: Place, known: Known) -> None:
+    def _excuse_forced_removals(self, host: HostView, known: ObservedState) -> None:
         members = set(host.data.key_owners.members)
         removed, known.members = known.members - members, members
         if members and removed & self.forced:
@@ -351,7 +351,7 @@ class Watch:
         ever[actor] = max(now, ever.get(actor, 0))
         return ever[actor]
 
-    def _check_hints(self, host: Place) -> None:
+    def _check_hints(self, host: HostView) -> None:
         """Check that an update leaves its writer's log only after every owner has had it.
 
         This applies only to the first ring, because later owners receive whole partitions.
@@ -375,7 +375,7 @@ class Watch:
                         f"before owner {owner} had received it"
                     )
 
-    def _check_applied(self, host: Place, known: Known) -> None:
+    def _check_applied(self, host: HostView, known: ObservedState) -> None:
         """Check that newly applied updates are reflected in the states of their keys."""
         replica, ring = host.data, host.data.ring
         if ring is None or ring.before is not None or host.id not in ring.hosts:

@@ -1,4 +1,4 @@
-"""Wrappers that report every update, ring, replica message and strong write to `Watch`.
+"""Wrappers that report every update, ring, replica message and strong write to `Oracle`.
 
 They change no behaviour, except to drop messages that exceed the run's small size limit.
 """
@@ -9,8 +9,8 @@ from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine, MemoryWriter
-from quorate.chaos.virtual.stores.calls import Made, Vector
-from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.calls import Edit, Vector
+from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.stores.settings import MESSAGE_BYTES_MAX
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.replica import StoreReplica, Update
@@ -26,7 +26,7 @@ from quorate.hosts.stores import components
 from quorate.hosts.stores.stores import Stores
 
 
-def witnesses(watch: Watch) -> tuple[Change, ...]:
+def witnesses(watch: Oracle) -> tuple[Change, ...]:
     """Return the patches that make hosts report to `watch`."""
 
     class Replica(WitnessedReplica):
@@ -91,7 +91,7 @@ class WatchedLog(MemoryEngine):
 class WitnessedReplica(StoreReplica):
     """A replica that reports its updates and rings."""
 
-    observer: Watch
+    observer: Oracle
 
     def __init__(self, **options: Any) -> None:
         place, log = self.observer.places[options["host_id"]], options["log"]
@@ -125,7 +125,7 @@ class WitnessedReplica(StoreReplica):
 
     def _made(self, update: Update, value: Any, seen: Vector, *, is_delete: bool) -> None:
         self.observer.on_made(
-            Made(
+            Edit(
                 self.host_id,
                 update.store,
                 update.key,

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from quorate.chaos.virtual.faults import between, cut
 from quorate.chaos.virtual.machine import Machine
-from quorate.chaos.virtual.nemesis import Nemesis, Trouble
+from quorate.chaos.virtual.nemesis import FaultSpec, Nemesis
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.stores.settings import load_of
 from quorate.chaos.virtual.subject import Subject
@@ -43,7 +43,7 @@ def extended(options: Options) -> Options:
     steps += [("read", ROUND_S), ("change", 2 * ROUND_S), ("read", ROUND_S)]
     at_s, troubles = options.seconds + 10, list(options.troubles)
     for kind, length_s in steps:
-        troubles.append(Trouble(at_s, kind, rng.getrandbits(32)))
+        troubles.append(FaultSpec(at_s, kind, rng.getrandbits(32)))
         at_s += length_s
     # Drifting wall clocks would leave the allowed skew in so long a run.
     return replace(options, troubles=tuple(troubles), seconds=at_s, drift=0.0)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from quorate.chaos.virtual.stores.calls import Call, Calls, Made
+from quorate.chaos.virtual.stores.calls import Call, Calls, Edit
 from quorate.chaos.virtual.stores.contexts import LAST_WINS
 from quorate.consistency.check.history import NEVER, History, Operation, Outcome
 from quorate.consistency.replica.states import GROUP
@@ -20,7 +20,7 @@ STRONG = "strong"
 Versions = dict[Any, int]
 
 
-class StrongWritten(NamedTuple):
+class RecordedStrongWrite(NamedTuple):
     """A strong write, with the key's version after it."""
 
     version: int
@@ -28,7 +28,7 @@ class StrongWritten(NamedTuple):
     value: Any
 
 
-StrongWrites = dict[str, list[StrongWritten]]
+StrongWrites = dict[str, list[RecordedStrongWrite]]
 """The strong writes of each key, in order."""
 
 
@@ -38,13 +38,13 @@ class Record:
     def __init__(self, calls: Calls, strong: StrongWrites) -> None:
         self.calls = calls
         self._strong = strong
-        self._made: dict[str, list[Made]] = {}
-        self._by_value: dict[tuple[str, str], Made] = {}
+        self._made: dict[str, list[Edit]] = {}
+        self._by_value: dict[tuple[str, str], Edit] = {}
         for made in calls.made.values():
             self._made.setdefault(made.name, []).append(made)
             self._by_value[made.name, str(made.value)] = made
 
-    def made(self, name: str) -> list[Made]:
+    def made(self, name: str) -> list[Edit]:
         """All updates of a key, in the order in which they were made."""
         return self._made.get(name, [])
 
@@ -160,11 +160,11 @@ class Record:
         return History(found, "s")
 
 
-def _stamp(made: Made) -> int:
+def _stamp(made: Edit) -> int:
     return made.stamp
 
 
-def _rank(made: Made) -> tuple[int, int, int]:
+def _rank(made: Edit) -> tuple[int, int, int]:
     return (made.stamp, *made.dot)
 
 
@@ -199,7 +199,7 @@ def operation_of(call: Call, f: str, value: Any, **more: Any) -> Operation:
     )
 
 
-def update_of(made: Made, f: str, value: Any, place: int) -> Operation:
+def update_of(made: Edit, f: str, value: Any, place: int) -> Operation:
     """Convert an update to a history operation, whose versions include itself."""
     outcome: Outcome = "ok" if made.sure else "unknown"
     versions: Versions = dict(made.overwrote)

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import lru_cache
 
-from quorate.chaos.virtual.stores.host_view import Place
-from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.host_view import HostView
+from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import PARTITIONS, Placement
 
@@ -17,12 +17,12 @@ LOG_RECORDS_KEPT_MAX = 8
 _placement = lru_cache(maxsize=1)(Placement)
 
 
-def owners_of_data(watch: Watch) -> list[Place]:
+def owners_of_data(watch: Oracle) -> list[HostView]:
     """The hosts of the ring."""
     return [watch.places[host_id] for host_id in watch.ring.hosts]
 
 
-def differs(watch: Watch, members: set[str]) -> str:
+def differs(watch: Oracle, members: set[str]) -> str:
     """Describe why the owners have not converged, or return ""."""
     ring = watch.ring
     if ring.before is not None:
@@ -55,14 +55,14 @@ def differs(watch: Watch, members: set[str]) -> str:
     return ""
 
 
-def _pairs(hosts: list[Place]) -> Iterator[tuple[Place, Place]]:
+def _pairs(hosts: list[HostView]) -> Iterator[tuple[HostView, HostView]]:
     """Yield all pairs of hosts. Adjacent pairs would suffice only if every host owned every key."""
     for at, one in enumerate(hosts):
         for other in hosts[at + 1 :]:
             yield one, other
 
 
-def _difference(store: str, one: Place, other: Place) -> str:
+def _difference(store: str, one: HostView, other: HostView) -> str:
     """Describe the first key whose visible state differs between two owners.
 
     Contexts of collected updates may differ until the next repair, which clients cannot observe.
@@ -77,7 +77,7 @@ def _difference(store: str, one: Place, other: Place) -> str:
     return ""
 
 
-def _alive(host: Place, store: str, key: str) -> object:
+def _alive(host: HostView, store: str, key: str) -> object:
     """Return the live contents of a key."""
     state = host.data.read(store, key)
     if state is None or state.is_dead:
@@ -85,7 +85,7 @@ def _alive(host: Place, store: str, key: str) -> object:
     return state.entries if isinstance(state, RegisterState) else state.crdt.essence()
 
 
-def strays(watch: Watch) -> str:
+def strays(watch: Oracle) -> str:
     """Name a key that a non-owner still holds. The owners may not have it yet."""
     for host in owners_of_data(watch):
         for store in watch.stores:
@@ -95,13 +95,13 @@ def strays(watch: Watch) -> str:
     return ""
 
 
-def open_calls(watch: Watch) -> str:
+def open_calls(watch: Oracle) -> str:
     """Name a call that has not ended, or return ""."""
     pending = [call for call in watch.calls.all if call.outcome == "pending"]
     return f"call {pending[0].id} ({pending[0].kind}) is open" if pending else ""
 
 
-def keys_left(watch: Watch) -> Iterator[tuple[Place, str, str]]:
+def keys_left(watch: Oracle) -> Iterator[tuple[HostView, str, str]]:
     """Yield (owner, store, key) for every remaining key."""
     hosts = owners_of_data(watch)
     for store in watch.stores:
@@ -111,7 +111,7 @@ def keys_left(watch: Watch) -> Iterator[tuple[Place, str, str]]:
             yield watch.places[owners[number % len(owners)]], store.name, key
 
 
-def untidy(watch: Watch) -> str:
+def untidy(watch: Oracle) -> str:
     """Name a key or log that should have been collected or trimmed, or return ""."""
     living = {host.data.actor for host in watch.opened() if host.running}
     for host in owners_of_data(watch):

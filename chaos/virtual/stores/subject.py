@@ -16,8 +16,8 @@ from quorate.chaos.virtual.stores.audit import Audit
 from quorate.chaos.virtual.stores.calls import Call, Calls, Dot
 from quorate.chaos.virtual.stores.clients import DEADLINE_S, Client
 from quorate.chaos.virtual.stores.host_calls import HostCalls
-from quorate.chaos.virtual.stores.host_view import Place
-from quorate.chaos.virtual.stores.invariants import Watch
+from quorate.chaos.virtual.stores.host_view import HostView
+from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.stores.observers import witnesses
 from quorate.chaos.virtual.stores.settings import load_of, small
 from quorate.chaos.virtual.subject import Subject
@@ -39,8 +39,8 @@ class StoresSubject(Subject):
         super().__init__(world, options)
         self.load = load_of(options)
         self.calls = Calls()
-        places = {host_id: Place(machine) for host_id, machine in world.machines.items()}
-        self.watch = Watch(self.calls, places, lambda: world.now, world.find, self.load)
+        places = {host_id: HostView(machine) for host_id, machine in world.machines.items()}
+        self.watch = Oracle(self.calls, places, lambda: world.now, world.find, self.load)
         self.hosts = {host_id: HostCalls(place, self.watch) for host_id, place in places.items()}
         self._ids = count(1)
         self.clients = [

@@ -57,7 +57,7 @@ class Slice:
     deadline_ms: int = 0
 
 
-class Taker(NamedTuple):
+class QuotaWaiter(NamedTuple):
     size: int
     waits: bool
 
@@ -73,7 +73,7 @@ class LocalQuota(GuardState):
         self._per_s = PER_S
         self._slice: Slice | None = None
         self._closing: Timer | None = None
-        self._takers: OrderedDict[asyncio.Future[Slice], Taker] = OrderedDict()
+        self._takers: OrderedDict[asyncio.Future[Slice], QuotaWaiter] = OrderedDict()
         self._shrunk: dict[Slice, None] = {}
         self._revoked: set[int] = set()
         self._debt = 0
@@ -127,7 +127,7 @@ class LocalQuota(GuardState):
                 f"{self.rows.what}: {TAKERS_MAX} callers are already waiting in this process"
             )
         served: asyncio.Future[Slice] = self._transport.own_loop.create_future()
-        self._takers[served] = Taker(size, wait)
+        self._takers[served] = QuotaWaiter(size, wait)
         self._begin()
         try:
             return await served

@@ -29,7 +29,7 @@ from quorate.core.machine.results import LEASE_EXPIRED, NOT_FOUND, Result, faile
 from quorate.core.machine.write_batch import WriteBatch
 
 
-class Agents:
+class AgentBindings:
     """Applies the start, bind and update commands."""
 
     __slots__ = ("_attachments", "_deaths", "_fx", "_owners", "_rows")

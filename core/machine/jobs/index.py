@@ -48,7 +48,7 @@ class Index:
             self.unsaved = {}
 
 
-class Line:
+class IndexRange:
     """The `count` index rows with one prefix, of which the first are cached."""
 
     __slots__ = ("_floor", "_head", "_index", "count", "prefix")

@@ -126,7 +126,7 @@ def cancel(queue: str, now_ms: int, id_: str) -> Command:
 
 
 def set_rules(queue: str, options: dict[str, Any]) -> Command:
-    """Change the given options of a queue. See `Rules.updated`."""
+    """Change the given options of a queue. See `QueueRules.updated`."""
     return (ops.JOBS_RULES, queue, options)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
-from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules, unset_options
+from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules, unset_options
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
@@ -58,7 +58,7 @@ class JobReads:
             jobs = sorted(jobs + old.rows(queue, after, limit), key=lambda job: job[0])[:limit]
         return jobs
 
-    def rules(self, queue: str) -> Rules:
+    def rules(self, queue: str) -> QueueRules:
         return self._table.queue(queue).rules
 
     def unset(self, queue: str, options: dict[str, Any]) -> dict[str, Any]:

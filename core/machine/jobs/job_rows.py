@@ -44,7 +44,7 @@ DECLINED_FIRST_S: Final = 0.1
 DECLINED_MAX_S: Final = 10.0
 
 
-class Rules(NamedTuple):
+class QueueRules(NamedTuple):
     """The options of a queue."""
 
     tries: int = 5
@@ -62,13 +62,13 @@ class Rules(NamedTuple):
     key_limit: int = 0  # tidy-ok: the name of the public option
     """How many jobs with the same key may run at once in each stage. 0: any number."""
 
-    def updated(self, options: dict[str, Any]) -> Rules:
+    def updated(self, options: dict[str, Any]) -> QueueRules:
         """Return the rules with the given options. A new policy replaces all of the old one."""
         on = "" if "tries" in options else self.on
         stages_on = () if "stages" in options and self.stages_on else self.stages_on
         return self._replace(on=on, stages_on=stages_on)._replace(**options)
 
-    def of_stage(self, stage: int) -> Rules:
+    def of_stage(self, stage: int) -> QueueRules:
         """Return the rules with the retry policy of this stage of a pipeline."""
         if stage >= len(self.stages) or not (own := self.stages[stage]):
             return self
@@ -165,7 +165,7 @@ class JobRow(NamedTuple):
             return False
         return self.status == "running" or (verb == "finish" and token not in self.accepted)
 
-    def reported(self, verb: str, payload: Any, rules: Rules, now_ms: int) -> JobRow:
+    def reported(self, verb: str, payload: Any, rules: QueueRules, now_ms: int) -> JobRow:
         """Return the job after a report that it `accepts`. `rules` are those of its stage."""
         if verb in RESULTS:
             return self.finished(rules, now_ms)
@@ -178,7 +178,7 @@ class JobRow(NamedTuple):
             return self.declined(payload, now_ms)
         return self.failed(payload, rules if verb == "fail" else rules._replace(tries=0), now_ms)
 
-    def missed(self, rules: Rules, now_ms: int) -> JobRow:
+    def missed(self, rules: QueueRules, now_ms: int) -> JobRow:
         """Return the job as failed because of its deadline. It is kept as long as a result."""
         due_ms = now_ms + int(rules.ttl_s * 1000)
         return self._noted(NOT_STARTED)._replace(status="failed", due_ms=due_ms)
@@ -192,14 +192,14 @@ class JobRow(NamedTuple):
         due_ms = now_ms + int(delay_s * 1000) if delay_s else 0
         return self._replace(status="waiting", due_ms=due_ms, since_ms=0)
 
-    def failed(self, why: str, rules: Rules, now_ms: int) -> JobRow:
+    def failed(self, why: str, rules: QueueRules, now_ms: int) -> JobRow:
         """Count an attempt, and return the job as dead-lettered or waiting for its backoff."""
         row = self._noted(why)._replace(failures=self.failures + 1)
         if row.failures >= rules.tries:
             return row._replace(status="failed")
         return row._backed_off(row.failures, rules.delay_s, rules.delay_max_s, now_ms)
 
-    def expired(self, rules: Rules, now_ms: int) -> JobRow:
+    def expired(self, rules: QueueRules, now_ms: int) -> JobRow:
         """Return the job after its take ran out. Only offers cause more deaths than failures."""
         if self.is_unconfirmed:
             # A worker starts an offered job before it confirms it, so the job may have killed it.
@@ -231,7 +231,7 @@ class JobRow(NamedTuple):
             return row._replace(status="failed")
         return row._backed_off(row.declines, DECLINED_FIRST_S, DECLINED_MAX_S, now_ms)
 
-    def finished(self, rules: Rules, now_ms: int) -> JobRow:
+    def finished(self, rules: QueueRules, now_ms: int) -> JobRow:
         """Return the job as done, or as ready for its next stage."""
         accepted = [*self.accepted, self.token]
         if self.stage + 1 < len(rules.stages):
@@ -245,7 +245,7 @@ class JobRow(NamedTuple):
         """Return the job as waiting, with all its attempts."""
         return self._replace(status="waiting", failures=0, deaths=0, declines=0)
 
-    def is_suspect(self, rules: Rules) -> bool:
+    def is_suspect(self, rules: QueueRules) -> bool:
         """Return whether the job may be what kills workers, and must therefore run alone."""
         is_last = self.failures + 1 >= rules.tries
         return self.deaths >= (1 if is_last else SUSPECT_AFTER_DEATHS)

@@ -59,7 +59,7 @@ _NO_RESULT: Final = codec.encode_value(None)
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
 
 
-class Jobs:
+class JobApplier:
     """The job commands, except for the leader's, which are in `DueJobs`."""
 
     __slots__ = ("_due", "_fx", "_kv", "_table")

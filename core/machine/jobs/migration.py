@@ -14,7 +14,7 @@ from quorate.core import codec
 from quorate.core.machine import limits
 from quorate.core.machine.argument_checks import integer, text
 from quorate.core.machine.jobs import job_commands, job_rows
-from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules
+from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.store import KV
 from quorate.core.machine.write_batch import WriteBatch
@@ -35,7 +35,7 @@ UNREADABLE: Final = "its stored state could not be read"
 _ERRORS: Final = (ValueError, TypeError, LookupError, struct.error)
 
 
-class OldJobs:
+class LegacyJobs:
     """The old rows. `saved` is what `saved()` returned."""
 
     __slots__ = ("_emptied", "_fx", "_kv", "_start", "is_frozen")
@@ -86,16 +86,16 @@ class OldJobs:
     def queues(self) -> list[str]:
         return [row.key for page in self._kv.pages(QUEUES, "", None) for row in page]
 
-    def rules(self, queue: str) -> Rules | None:
+    def rules(self, queue: str) -> QueueRules | None:
         """Return a queue's options, or None if they are the defaults."""
         if (record := self._kv.record(QUEUES, queue)) is None:
             return None
         try:
-            rules = Rules(*codec.loads(record.value)[: len(Rules._fields)])
+            rules = QueueRules(*codec.loads(record.value)[: len(QueueRules._fields)])
             job_commands.check_rules(rules._asdict())
         except _ERRORS:
             return None
-        return None if codec.dumps(list(rules)) == codec.dumps(list(Rules())) else rules
+        return None if codec.dumps(list(rules)) == codec.dumps(list(QueueRules())) else rules
 
     def counters(self, queue: str) -> list[int]:
         """Return a queue's depth, its failed jobs, and its totals of puts and failures."""

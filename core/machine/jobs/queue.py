@@ -20,8 +20,8 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.machine.jobs import job_rows
-from quorate.core.machine.jobs.index import Index, Line
-from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, Rules
+from quorate.core.machine.jobs.index import Index, IndexRange
+from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules
 from quorate.core.machine.limits import JOB_WAITERS_MAX
 from quorate.core.machine.store import JOBS, Store
 
@@ -43,7 +43,7 @@ def digest_of(key: str) -> bytes:
     return blake2b(key.encode(), digest_size=len(NO_KEY)).digest() if key else NO_KEY
 
 
-def _next_priority(picks: int, lines: Sequence[Line]) -> int:
+def _next_priority(picks: int, lines: Sequence[IndexRange]) -> int:
     """Return the priority that the pick with this number serves, given a line for each."""
     priority = 2 if not picks % LOW_EVERY else 0 if picks % NORMAL_EVERY else 1
     if lines[priority].count:
@@ -70,7 +70,7 @@ class Waiter(NamedTuple):
         return self.asked - len(self.offered)
 
 
-class Group:
+class KeyGroup:
     """The ready and running jobs of a stage that have the same key."""
 
     __slots__ = (
@@ -97,7 +97,7 @@ class Group:
         self.turns: list[int] = list(turns)
         """Its position in the ring of each priority, or 0."""
         prefix = job_rows.READY + self.name
-        self.lines = [Line(index, prefix + bytes((at,)), counts[at]) for at in _LEVELS]
+        self.lines = [IndexRange(index, prefix + bytes((at,)), counts[at]) for at in _LEVELS]
 
     def save(self, store: Store) -> None:
         counts, key = [line.count for line in self.lines], job_rows.GROUP + self.name
@@ -125,11 +125,11 @@ class Stage:
         self.picks: int = picks
         self.turn: int = turn
         self.rings = [
-            Line(index, job_rows.RING + name + bytes((at,)), counts[at]) for at in _LEVELS
+            IndexRange(index, job_rows.RING + name + bytes((at,)), counts[at]) for at in _LEVELS
         ]
         self.waiters: dict[int, Waiter] = {row[0]: Waiter(*row[1:]) for row in waiters}
         """By ID, in the order of their turns."""
-        self.groups: dict[bytes, Group] = {}
+        self.groups: dict[bytes, KeyGroup] = {}
         """A cache of the stored groups."""
 
     def saved(self) -> list[Any]:
@@ -165,7 +165,7 @@ class Stage:
                 unfilled, position, mark = unfilled + count, position + 1, mark or other.revision
         return (0, 0) if unfilled < self.available else (TURN_S * log2(1 + position), mark)
 
-    def set_turn(self, group: Group, priority: int, *, is_in: bool) -> None:
+    def set_turn(self, group: KeyGroup, priority: int, *, is_in: bool) -> None:
         """Take a group out of a ring, and add it at the end if `is_in`."""
         ring = self.rings[priority]
         if turn := group.turns[priority]:
@@ -180,7 +180,7 @@ class Queue:
     """One queue. `saved` is what `save` stored."""
 
     def __init__(
-        self, store: Store, index: Index, name: str, rules: Rules, saved: Sequence[Any]
+        self, store: Store, index: Index, name: str, rules: QueueRules, saved: Sequence[Any]
     ) -> None:
         self._store = store
         self._index = index
@@ -203,12 +203,12 @@ class Queue:
         self.used_ms: int = used_ms
         self.drop_ms: int = drop_ms
         """When a sweep checks whether the queue is still empty, or 0."""
-        self._ages = Line(index, job_rows.AGES + self.prefix, aged)
+        self._ages = IndexRange(index, job_rows.AGES + self.prefix, aged)
         self.stages: dict[int, Stage] = {
             number: Stage(index, self.prefix + bytes((number,)), row) for number, row in stages
         }
-        self._unsettled: dict[Group, None] = {}
-        self._unsaved: dict[Group, None] = {}
+        self._unsettled: dict[KeyGroup, None] = {}
+        self._unsaved: dict[KeyGroup, None] = {}
         self.loaded = 0
         """How many groups were added to the cache. The owner resets it."""
 
@@ -228,15 +228,15 @@ class Queue:
             stage = self.stages[number] = Stage(self._index, name, _NEW_STAGE)
         return stage
 
-    def group(self, stage: Stage, digest: bytes) -> Group:
+    def group(self, stage: Stage, digest: bytes) -> KeyGroup:
         group = stage.groups.get(digest)
         if group is None:
             data = self._store.get(JOBS, job_rows.GROUP + stage.name + digest)
-            group = stage.groups[digest] = Group(self._index, stage, digest, data)
+            group = stage.groups[digest] = KeyGroup(self._index, stage, digest, data)
             self.loaded += 1
         return group
 
-    def touch(self, row: JobRow) -> Group:
+    def touch(self, row: JobRow) -> KeyGroup:
         """Return a job's group, which the next `settle` reconsiders."""
         stage = self.stages.get(row.stage) or self.stage(row.stage)
         digest = digest_of(row.key) if row.key else NO_KEY

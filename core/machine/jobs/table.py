@@ -12,18 +12,18 @@ from typing import Final
 from quorate.core import codec
 from quorate.core.machine.commands import KEY_ORDER_VERSION
 from quorate.core.machine.jobs import job_rows
-from quorate.core.machine.jobs.index import Index, Line
+from quorate.core.machine.jobs.index import Index, IndexRange
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import (
     INLINE_BYTES_MAX,
     RECORD,
     JobRow,
-    Rules,
+    QueueRules,
     decode,
     encode,
     inline_value,
 )
-from quorate.core.machine.jobs.migration import OldJobs
+from quorate.core.machine.jobs.migration import LegacyJobs
 from quorate.core.machine.jobs.queue import Queue
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import is_reference
@@ -60,8 +60,8 @@ class JobTable:
         self.index = Index(store)
         data = store.get(JOBS, job_rows.STATE)
         old, due_count, barred = ((False, 0, ""), 0, ()) if data is None else codec.loads(data)
-        self.old = OldJobs(fx, kv, old)
-        self.due = Line(self.index, job_rows.DUE, due_count)
+        self.old = LegacyJobs(fx, kv, old)
+        self.due = IndexRange(self.index, job_rows.DUE, due_count)
         self.barred: dict[int, None] = dict.fromkeys(barred)
         """The latest takers that were repeated. Their first copy may still arrive."""
         self.running: dict[tuple[str, str], JobRow] = {}
@@ -141,7 +141,7 @@ class JobTable:
     def _count_old_jobs(self, queue: Queue) -> None:
         """Count the old jobs that will move to a queue. One whose ID is in use here is dropped."""
         if not queue.named and (rules := self.old.rules(queue.name)) is not None:
-            self.set_rules(queue, rules, Rules._fields)
+            self.set_rules(queue, rules, QueueRules._fields)
         after = ""
         while rows := self.old.rows(queue.name, after, SCAN_PAGE_RECORDS):
             for id_, row in rows:
@@ -183,16 +183,16 @@ class JobTable:
         data = self._store.get(JOBS, job_rows.QUEUE + prefix)
         if data is None and old.may_remain:
             saved, rules = [*old.counters(name), *_NEW_QUEUE[4:]], old.rules(name)
-            queue = Queue(self._store, self.index, name, rules or Rules(), saved)
+            queue = Queue(self._store, self.index, name, rules or QueueRules(), saved)
             if not is_opened:  # the old rows can change, so this must not be cached
                 return queue
             if rules is not None:
-                self.set_rules(queue, rules, Rules._fields)
+                self.set_rules(queue, rules, QueueRules._fields)
         else:
             options = self._store.get(JOBS, job_rows.RULES + prefix)
             values, named = ((), ()) if options is None else codec.loads(options)
             saved = _NEW_QUEUE if data is None else codec.loads(data)
-            queue = Queue(self._store, self.index, name, Rules(*values), saved)
+            queue = Queue(self._store, self.index, name, QueueRules(*values), saved)
             queue.named = named
         self._queues[name] = queue
         self._cached += 1
@@ -204,9 +204,9 @@ class JobTable:
             self._queues.clear()
             self._cached = 0
 
-    def set_rules(self, queue: Queue, rules: Rules | None, named: Iterable[str] = ()) -> None:
+    def set_rules(self, queue: Queue, rules: QueueRules | None, named: Iterable[str] = ()) -> None:
         """Store a queue's options with the names of those that were set, or remove them."""
-        queue.rules, queue.named = rules or Rules(), sorted(named)
+        queue.rules, queue.named = rules or QueueRules(), sorted(named)
         if rules is None:
             self._fx.delete(JOBS, job_rows.RULES + queue.prefix)
         else:

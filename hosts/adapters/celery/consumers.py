@@ -156,7 +156,7 @@ class JobConsumer:
             task.add_done_callback(self._inbox.report)
             self._workers[task] = more
 
-    async def _hold(self, job: Any) -> broker_api.How:
+    async def _hold(self, job: Any) -> broker_api.Verdict:
         if self._is_cancelled:
             return "release", None
         verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()

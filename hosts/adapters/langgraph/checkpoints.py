@@ -20,7 +20,7 @@ from typing import Any, Final, TypedDict
 from langgraph.checkpoint.base import Checkpoint
 
 from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
-from quorate.hosts.adapters.langgraph.keys import Keys, batches, digest, segment
+from quorate.hosts.adapters.langgraph.keys import KvPort, batches, digest, segment
 from quorate.hosts.adapters.langgraph.pending_writes import PendingWrites
 
 FORMAT: Final = 1
@@ -51,7 +51,7 @@ Write = tuple[str, str, int, str, str, bytes]
 """A pending write's task path, task ID, index, channel, serializer type and data."""
 
 
-class Stored(TypedDict):
+class CheckpointRecord(TypedDict):
     """The record of a checkpoint."""
 
     format: int
@@ -72,11 +72,11 @@ class Stored(TypedDict):
 
 
 @dataclass
-class Group:
+class CheckpointRows:
     """The records that belong to one checkpoint ID. Writes can arrive before their checkpoint."""
 
     prefix: str
-    stored: Stored | None = None
+    stored: CheckpointRecord | None = None
     rows: list[Record] = field(default_factory=list[Record])
 
     @property
@@ -84,7 +84,7 @@ class Group:
         return self.prefix.split("/", 4)[4][:-1]
 
     @property
-    def visible(self) -> Stored | None:
+    def visible(self) -> CheckpointRecord | None:
         return None if self.stored is None or self.stored["hidden"] else self.stored
 
     @property
@@ -135,7 +135,7 @@ def chunk_names(values: Iterable[Value]) -> list[bytes]:
     return [names[at : at + CHUNK_NAME_BYTES] for at in range(0, len(names), CHUNK_NAME_BYTES)]
 
 
-def chunks_of(groups: Iterable[Group]) -> set[bytes]:
+def chunks_of(groups: Iterable[CheckpointRows]) -> set[bytes]:
     records = (group.stored for group in groups if group.stored)
     return {name for stored in records for name in chunk_names(stored["values"].values())}
 
@@ -144,12 +144,12 @@ def chunk_key(prefix: str, name: bytes) -> str:
     return f"{prefix}v/{name.hex()}"
 
 
-def grouped(records: Iterable[Record]) -> list[Group]:
+def grouped(records: Iterable[Record]) -> list[CheckpointRows]:
     """Collect records by checkpoint, in the order of the records."""
-    groups: dict[str, Group] = {}
+    groups: dict[str, CheckpointRows] = {}
     for record in records:
         prefix, _, last = record.key.rpartition(" ")
-        group = groups.get(prefix) or groups.setdefault(prefix, Group(prefix + " "))
+        group = groups.get(prefix) or groups.setdefault(prefix, CheckpointRows(prefix + " "))
         if last != RECORD:
             group.rows.append(record)
         elif record.value["format"] == FORMAT:
@@ -159,7 +159,7 @@ def grouped(records: Iterable[Record]) -> list[Group]:
     return list(groups.values())
 
 
-async def read_groups(keys: Keys, prefix: str) -> list[Group]:
+async def read_groups(keys: KvPort, prefix: str) -> list[CheckpointRows]:
     return grouped([record async for record in keys.scan(prefix)])
 
 
@@ -182,23 +182,23 @@ def _split(data: bytes) -> Iterator[bytes]:
 class Checkpoints:
     """Reads and writes the checkpoints of all threads. `ttl` is in seconds."""
 
-    def __init__(self, keys: Keys, ttl: float | None) -> None:
+    def __init__(self, keys: KvPort, ttl: float | None) -> None:
         self.keys = keys
         self.ttl = ttl
         # The progress of the gradual sweep, which LangGraph's copies of a saver have to share.
         self.written, self.swept_to = count(), ""
-        self._parents: dict[str, Stored] = {}
+        self._parents: dict[str, CheckpointRecord] = {}
         self._lock = threading.Lock()
         self._pending = PendingWrites(keys)
 
-    def remember(self, prefix: str, stored: Stored) -> None:
+    def remember(self, prefix: str, stored: CheckpointRecord) -> None:
         """Cache a checkpoint that is likely to become a parent."""
         with self._lock:
             self._parents[prefix] = stored
             if len(self._parents) > PARENTS_CACHED_MAX:
                 del self._parents[next(iter(self._parents))]
 
-    async def parent(self, thread: str, ns: str, checkpoint_id: str) -> Stored | None:
+    async def parent(self, thread: str, ns: str, checkpoint_id: str) -> CheckpointRecord | None:
         """Return a checkpoint's record. It may come from the cache, and have been deleted."""
         prefix = group_prefix(thread, ns, checkpoint_id)
         with self._lock:
@@ -215,8 +215,8 @@ class Checkpoints:
     async def put(
         self,
         checkpoint: Checkpoint,
-        stored: Stored,
-        parent: Stored | None,
+        stored: CheckpointRecord,
+        parent: CheckpointRecord | None,
         changed: Iterable[str],
         serialize: Callable[[Any], Serialized],
     ) -> None:
@@ -275,11 +275,11 @@ class Checkpoints:
         if not (may_wait and await self._pending.offer(home, puts[0])):
             await self.keys.write([*puts, *self.renewal(home)])
 
-    async def group(self, prefix: str) -> Group:
+    async def group(self, prefix: str) -> CheckpointRows:
         """Read a checkpoint and its writes. The checkpoint is read last and deleted first."""
-        return next(iter(await read_groups(self.keys, prefix)), Group(prefix))
+        return next(iter(await read_groups(self.keys, prefix)), CheckpointRows(prefix))
 
-    async def newest_first(self, prefix: str, below: str = "") -> AsyncIterator[Group]:
+    async def newest_first(self, prefix: str, below: str = "") -> AsyncIterator[CheckpointRows]:
         """Yield the groups of a namespace, starting below a key."""
         limit = FIRST_PAGE_RECORDS
         while True:
@@ -321,7 +321,7 @@ class Checkpoints:
         return found
 
     async def values(
-        self, group: Group, stored: Stored, channels: Iterable[str]
+        self, group: CheckpointRows, stored: CheckpointRecord, channels: Iterable[str]
     ) -> dict[str, Serialized] | None:
         """Read channel values. Return None if the checkpoint has been deleted in the meantime."""
         home = thread_prefix(stored["thread"])

@@ -50,7 +50,7 @@ def batches(operations: Iterable[Any]) -> Iterator[list[Any]]:
     )
 
 
-class Keys:
+class KvPort:
     """One namespace of `kv`, on an async or a blocking host or client."""
 
     def __init__(self, cluster: quorate.Client | quorate.sync.Client, namespace: str) -> None:

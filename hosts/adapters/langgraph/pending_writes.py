@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.hosts.adapters.langgraph.keys import Keys
+from quorate.hosts.adapters.langgraph.keys import KvPort
 
 WAIT_S: Final = 0.002
 WAITS_MAX: Final = 3
@@ -24,14 +24,14 @@ SHARED_WRITES_MAX: Final = 4
 class _Offer:
     operation: Any
     decided: Any
-    """An event of `Keys.event`."""
+    """An event of `KvPort.event`."""
     is_stored: bool = False
 
 
 class PendingWrites:
     """The writes that wait for a checkpoint. The caller that pops an offer, atomically, owns it."""
 
-    def __init__(self, keys: Keys) -> None:
+    def __init__(self, keys: KvPort) -> None:
         self._keys = keys
         self._offers: dict[_Offer, str] = {}
         """Each with the prefix of its graph's thread."""
@@ -52,7 +52,7 @@ class PendingWrites:
         return offer.is_stored
 
     async def write(self, home: str, operations: list[Any], *conditions: Any) -> bool:
-        """Run a checkpoint's transaction as `Keys.write` does, with the writes that wait."""
+        """Run a checkpoint's transaction as `KvPort.write` does, with the writes that wait."""
         waiting = [offer for offer, its_home in self._offers.copy().items() if its_home == home]
         offers = [offer for offer in waiting[:SHARED_WRITES_MAX] if self._offers.pop(offer, None)]
         shared, is_stored = [offer.operation for offer in offers], False

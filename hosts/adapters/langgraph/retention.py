@@ -18,18 +18,18 @@ from quorate import exists, put
 from quorate.hosts.adapters.langgraph.checkpoints import (
     GAP,
     RECORD,
-    Group,
+    CheckpointRows,
     chunk_key,
     chunks_of,
     expiry_keys,
     read_groups,
 )
-from quorate.hosts.adapters.langgraph.keys import Keys, batches, digest
+from quorate.hosts.adapters.langgraph.keys import KvPort, batches, digest
 
 SWEEP_THREADS_MAX: Final = 100
 FIRST_ID: Final = "!"
 """Sorts before every checkpoint ID."""
-Choose = Callable[[list[Group], set[str]], Iterable[Group]]
+Choose = Callable[[list[CheckpointRows], set[str]], Iterable[CheckpointRows]]
 """Selects the checkpoints to keep from the visible ones of a namespace, given oldest first. It also
 receives the result of `_replay_points`."""
 
@@ -41,7 +41,7 @@ def newest(keep: int, calls: int = 0) -> Choose:
     count as replay points too.
     """
 
-    def choose(groups: list[Group], points: set[str]) -> list[Group]:
+    def choose(groups: list[CheckpointRows], points: set[str]) -> list[CheckpointRows]:
         callers = [root for group in groups if group.stored and (root := group.stored["root"])]
         points = points.union(sorted(set(callers), reverse=True)[:calls]) if callers else set()
         ends = {bisect_left(groups, point, key=lambda group: group.id) for point in points}
@@ -50,7 +50,7 @@ def newest(keep: int, calls: int = 0) -> Choose:
     return choose
 
 
-def _replay_points(roots: Iterable[Group]) -> set[str]:
+def _replay_points(roots: Iterable[CheckpointRows]) -> set[str]:
     """Return the IDs before which LangGraph looks for subgraphs when it goes back to these roots.
 
     For a fork or a manual update, it uses the parent's ID.
@@ -58,7 +58,7 @@ def _replay_points(roots: Iterable[Group]) -> set[str]:
     return {at for root in roots if root.visible for at in (root.id, root.visible["parent"]) if at}
 
 
-def _ancestors_needed(kept: Iterable[Group], groups: list[Group]) -> set[str]:
+def _ancestors_needed(kept: Iterable[CheckpointRows], groups: list[CheckpointRows]) -> set[str]:
     """Return the IDs of the checkpoints from which the kept ones rebuild their delta channels."""
     records = {group.id: group.stored for group in groups if group.stored}
     visited: set[tuple[str, str]] = set()
@@ -72,12 +72,12 @@ def _ancestors_needed(kept: Iterable[Group], groups: list[Group]) -> set[str]:
 
 
 def _plan(
-    groups: list[Group], choose: Choose, points: set[str]
-) -> tuple[list[Group], list[Group], dict[str, Group]]:
+    groups: list[CheckpointRows], choose: Choose, points: set[str]
+) -> tuple[list[CheckpointRows], list[CheckpointRows], dict[str, CheckpointRows]]:
     """Return the groups to delete, those to hide, and the first of each gap by its mark's key."""
-    doomed: list[Group] = []
-    hide: list[Group] = []
-    gaps: dict[str, Group] = {}
+    doomed: list[CheckpointRows] = []
+    hide: list[CheckpointRows] = []
+    gaps: dict[str, CheckpointRows] = {}
     dropped_roots: set[str] = set()
     oldest_root = ""
     # The root namespace, "", has to come first.
@@ -109,18 +109,18 @@ def _plan(
     return doomed[::-1], hide, gaps
 
 
-def _namespace(group: Group) -> str:
+def _namespace(group: CheckpointRows) -> str:
     return group.prefix.split("/")[3]
 
 
-def _gap_key(group: Group, *, is_oldest: bool) -> str:
+def _gap_key(group: CheckpointRows, *, is_oldest: bool) -> str:
     if is_oldest and group.stored and group.stored["depth"] and not group.starts_gap:
         # An earlier release began this gap, at an unknown ID.
         return f"{group.prefix.removesuffix(group.id + ' ')}{FIRST_ID} {GAP}"
     return group.prefix + GAP
 
 
-async def trim(keys: Keys, home: str, prefix: str, choose: Choose, *, undo: bool = False) -> None:
+async def trim(keys: KvPort, home: str, prefix: str, choose: Choose, *, undo: bool = False) -> None:
     """Delete the checkpoints under `prefix`, in the thread `home`, that `choose` does not keep.
 
     With `undo` they leave no gap, so that the thread reads as if they had never been written.
@@ -156,7 +156,7 @@ async def trim(keys: Keys, home: str, prefix: str, choose: Choose, *, undo: bool
         await keys.delete([*(chunk_key(home, name) for name in sorted(unused)), *notes])
 
 
-async def has_expired(keys: Keys, home: str) -> bool:
+async def has_expired(keys: KvPort, home: str) -> bool:
     """Return whether a thread's TTL has passed, and delete the thread if so."""
     index, alive = expiry_keys(home)
     if list(await keys.call("get_many", [index, alive])) != [index]:
@@ -170,7 +170,7 @@ async def has_expired(keys: Keys, home: str) -> bool:
     return True
 
 
-async def sweep(keys: Keys, after: str) -> tuple[int, str]:
+async def sweep(keys: KvPort, after: str) -> tuple[int, str]:
     """Check one page of the threads that have a TTL, and delete those that have expired.
 
     Returns their number, and where to continue, which is "" after the last page.

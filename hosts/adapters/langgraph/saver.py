@@ -31,16 +31,16 @@ from quorate.hosts.adapters.langgraph import retention
 from quorate.hosts.adapters.langgraph.checkpoints import (
     ATTEMPTS_MAX,
     FORMAT,
+    CheckpointRecord,
+    CheckpointRows,
     Checkpoints,
-    Group,
-    Stored,
     expiry_keys,
     group_prefix,
     ns_prefix,
     read_groups,
     thread_prefix,
 )
-from quorate.hosts.adapters.langgraph.keys import Keys
+from quorate.hosts.adapters.langgraph.keys import KvPort
 from quorate.hosts.adapters.rows import check_ttl
 
 KEEP_CHECKPOINTS: Final = 100
@@ -108,7 +108,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         if keep is not None and (type(keep) is not int or keep < 1):
             raise UsageError(f"keep must be an integer of at least 1, or None, not {keep!r}")
         check_ttl(ttl)
-        self._keys = Keys(cluster, namespace)
+        self._keys = KvPort(cluster, namespace)
         self._checkpoints = Checkpoints(self._keys, ttl)
         self._keep = keep
 
@@ -147,7 +147,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             return True  # also in a gap that an earlier release has left unmarked
         return await self._checkpoints.is_trimmed(thread, ns, checkpoint_id)
 
-    async def _find(self, thread: str, ns: str, checkpoint_id: str | None) -> Group | None:
+    async def _find(self, thread: str, ns: str, checkpoint_id: str | None) -> CheckpointRows | None:
         if checkpoint_id:
             return await self._checkpoints.group(group_prefix(thread, ns, checkpoint_id))
         for _ in range(ATTEMPTS_MAX):
@@ -160,7 +160,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                 break
         return None
 
-    async def _load(self, group: Group) -> CheckpointTuple | None:
+    async def _load(self, group: CheckpointRows) -> CheckpointTuple | None:
         stored = group.visible
         values = stored and await self._checkpoints.values(group, stored, stored["values"])
         if stored is None or values is None:
@@ -231,14 +231,14 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         thread, ns, only = map(address.get, ("thread_id", "checkpoint_ns", "checkpoint_id"))
         below = (before or {}).get("configurable", {}).get("checkpoint_id")
 
-        def matches(group: Group) -> bool:
+        def matches(group: CheckpointRows) -> bool:
             if not group.visible or (only and group.id != only) or (below and group.id >= below):
                 return False
             if ns not in (None, group.visible["ns"]):
                 return False
             return not metadata or _contains(self._loads(group.visible["metadata"]), metadata)
 
-        async def search(homes: Sequence[str]) -> AsyncIterator[Group]:
+        async def search(homes: Sequence[str]) -> AsyncIterator[CheckpointRows]:
             hits: list[tuple[str, str]] = []
             for home in homes:
                 if not await self._has_expired(home):
@@ -329,7 +329,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         delta = set(metadata.get("counters_since_delta_snapshot") or ())
         if parent and metadata.get("source") != "loop":  # a manual update can lack the counters
             delta.update(parent["replays"])
-        stored = Stored(
+        stored = CheckpointRecord(
             format=FORMAT,
             thread=thread,
             ns=ns,
@@ -352,7 +352,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
 
     put, aput = _both_forms(_put)
 
-    async def _maintain(self, checkpoint_id: str, stored: Stored) -> None:
+    async def _maintain(self, checkpoint_id: str, stored: CheckpointRecord) -> None:
         if (keep := self._keep) is not None:
             excess, batch = stored["depth"] + 1 - keep, max(1, keep // 2)
             # Forks make a thread larger but not deeper, so some other checkpoints trim it too.
@@ -425,7 +425,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
     async def _delete_for_runs(self, run_ids: Sequence[str]) -> None:
         """Delete the checkpoints and writes of these runs. This reads every thread."""
 
-        def others(groups: Sequence[Group], _: object) -> Iterator[Group]:
+        def others(groups: Sequence[CheckpointRows], _: object) -> Iterator[CheckpointRows]:
             for group in groups:
                 run = group.stored and self._loads(group.stored["metadata"]).get("run_id")
                 if run is None or str(run) not in runs:

@@ -26,7 +26,7 @@ from langgraph.store.base import (
 import quorate
 import quorate.sync
 from quorate import CompareFailed, If, NotCommitted, Record, Then, UsageError, created, put
-from quorate.hosts.adapters.langgraph.keys import Keys, segment
+from quorate.hosts.adapters.langgraph.keys import KvPort, segment
 from quorate.hosts.adapters.rows import check_ttl
 
 PUT_ATTEMPTS_MAX: Final = 100
@@ -73,7 +73,7 @@ class QuorateStore(BaseStore):
         if not isinstance(cast(object, ttl), dict | None):
             raise UsageError(f'ttl must be a dict such as {{"default_ttl": 60}}, not {ttl!r}')
         check_ttl((ttl or {}).get("default_ttl"), 60, "minutes")
-        self._keys = Keys(cluster, namespace)
+        self._keys = KvPort(cluster, namespace)
         self.ttl_config = ttl
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:

@@ -15,7 +15,7 @@ from quorate.hosts.model.validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer, Kind
 from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
-from quorate.hosts.queues.reports import PutOptions, Shown, Turn
+from quorate.hosts.queues.reports import PutOptions, Turn, View
 
 SILENT_WORKER_S: Final = 1.5
 """A client with an open call sends a pulse twice a second."""
@@ -62,7 +62,7 @@ async def put_many(
     return count, _fitting(known)
 
 
-def _fitting(jobs: list[Shown]) -> list[Shown]:
+def _fitting(jobs: list[View]) -> list[View]:
     """Return jobs for one answer. Those that do not fit it have only an ID and a token."""
     budget = Budget(JOBS_MAX, PAGE_BYTES)
     return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]

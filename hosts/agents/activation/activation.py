@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.crashes import Crashes, Guard
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.activation_protocol import Holder
+    from quorate.hosts.model.activation_protocol import ActivationProtocol
     from quorate.hosts.model.context import AgentContext
 
 WAIT_S: Final = 5.0
@@ -91,7 +91,7 @@ class ActivationHost(Protocol):
         ...
 
     async def open_state(
-        self, holder: Holder, /, *, keep_state: bool, consistency: str, bytes_max: int
+        self, holder: ActivationProtocol, /, *, keep_state: bool, consistency: str, bytes_max: int
     ) -> AgentState: ...
     def repair_of(self, activation: Activation, /) -> Work | None:
         """Return the state repair that must run before any other turn, if there is one."""

@@ -28,7 +28,7 @@ CONCURRENCY: Final = 8
 WAITING_CALLS_MAX: Final = 1024
 
 
-class User(Protocol):
+class PoolAgent(Protocol):
     """The agent whose method runs in the pool."""
 
     @property
@@ -67,7 +67,7 @@ class Pool:
         self._running = 0
         self._counts = {"runs": 0, "refused": 0}
 
-    async def run(self, body: Callable[[], Any], user: User) -> Any:
+    async def run(self, body: Callable[[], Any], user: PoolAgent) -> Any:
         """Run `body()` in a thread. Raises `Overloaded` if it would wait too long."""
         context = copy_context()
         job = _Job(lambda: context.run(body), self._owner.loop.create_future())
@@ -203,7 +203,7 @@ class Pools:
         self.has_threads = threads
         self._pools: dict[str, Pool] = {}
 
-    async def run(self, options: PoolOptions, body: Callable[[], Any], user: User) -> Any:
+    async def run(self, options: PoolOptions, body: Callable[[], Any], user: PoolAgent) -> Any:
         """See `Pool.run`."""
         pool = self._pools.get(options.pool)
         if pool is None:

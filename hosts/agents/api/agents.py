@@ -67,7 +67,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts
-    from quorate.hosts.agents.messaging.anonymous import Anonymous
+    from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.migration.source import MigrationSource
     from quorate.hosts.agents.ownership.ownership import Ownership
@@ -141,7 +141,7 @@ class Agents:
         lease: HostLease,
         calls: Calls,
         dead_letters: Callable[[], list[DeadLetter]],
-        anonymous: Anonymous,
+        anonymous: AnonymousAgents,
         ownership: Ownership,
         placement: Placement,
         migration: MigrationSource,

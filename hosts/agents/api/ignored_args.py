@@ -17,7 +17,7 @@ from quorate.core import codec
 from quorate.core.errors import AgentNotFound, QuorateError, Unavailable
 
 if TYPE_CHECKING:
-    from quorate.core.group.loop_guard import OwnLoop
+    from quorate.core.group.loop_guard import LoopGuard
     from quorate.hosts.model.classes import AgentClass
 
 CHECKS_KEPT: Final = 10_000
@@ -27,7 +27,7 @@ log = logging.getLogger("quorate.agents")
 class IgnoredArgsCheck:
     """Checks each combination of an agent and `args` once, in the background."""
 
-    def __init__(self, own_loop: OwnLoop, proxy_of: Callable[[str], Any]) -> None:
+    def __init__(self, own_loop: LoopGuard, proxy_of: Callable[[str], Any]) -> None:
         self._own_loop = own_loop
         self._proxy_of = proxy_of
         self._checked: set[tuple[str, int]] = set()

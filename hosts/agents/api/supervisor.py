@@ -73,7 +73,7 @@ class Child:
         return [kind_of(self.what), dict(self.start)]
 
 
-class _Waiting(NamedTuple):
+class _Restart(NamedTuple):
     """A child that is to be started."""
 
     due_ms: int = 0
@@ -150,7 +150,7 @@ class Keeper(Agent):
         kept: dict[str, int] = await self.state.get("lives", default={})
         stored: dict[str, list[int]] = await self.state.get(WAITING, default={})
         lives = dict(kept)
-        waiting = {name: _Waiting(*one[: len(_Waiting._fields)]) for name, one in stored.items()}
+        waiting = {name: _Restart(*one[: len(_Restart._fields)]) for name, one in stored.items()}
         before = dict(waiting)
         try:
             await self._count_deaths(lives, waiting)
@@ -161,7 +161,7 @@ class Keeper(Agent):
         except _GiveUp as why:
             return await self.stop(str(why))
         self._not_before_ms = {
-            name: max(waiting.get(name, _Waiting()).due_ms, self._not_before_ms.get(name, 0))
+            name: max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
             for name in self._plan()
             if name not in lives
         }
@@ -191,7 +191,7 @@ class Keeper(Agent):
         _, first_s, max_s = self.args.get("retry") or (0, RETRY.delay, RETRY.delay_max)
         return backoff_s(failures, first_s, max_s, self._context.group.rng.random())
 
-    async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Waiting]) -> None:
+    async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
         names = list(self._plan())
         dead = [name for name in names if name in lives and not self._lives(name, lives[name])]
         if not dead:
@@ -202,17 +202,17 @@ class Keeper(Agent):
         due_ms = self._due_ms(self._backoff_s(restarts)) if "retry" in self.args else 0
         for name in dead:
             if lives.pop(name, None) is not None and due_ms:
-                waiting[name] = _Waiting(due_ms)
+                waiting[name] = _Restart(due_ms)
 
-    async def _count_lost_starts(self, lives: dict[str, int], waiting: dict[str, _Waiting]) -> None:
+    async def _count_lost_starts(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
         for name in self._plan():
             record = None if name in lives else self._mine(name)
-            last = waiting.get(name, _Waiting())
+            last = waiting.get(name, _Restart())
             if record is not None and record.life != last.life and self._is_lost(name):
                 counted = await self._after_failure(name, failed_starts.host_lost(name), last)
                 waiting[name] = counted._replace(life=record.life)
 
-    async def _restart(self, lives: dict[str, int], waiting: dict[str, _Waiting]) -> None:
+    async def _restart(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
         try:
             errors = await self._start_missing(lives, waiting)
         except Unavailable as error:  # an old child could not be stopped
@@ -220,7 +220,7 @@ class Keeper(Agent):
         self._context.error_log.succeeded(f"the supervisor {self.name!r}")
         for name, error in errors.items():
             self._context.error_log.failed(f"the start of agent {name!r}", error)
-            waiting[name] = await self._after_failure(name, error, waiting.get(name, _Waiting()))
+            waiting[name] = await self._after_failure(name, error, waiting.get(name, _Restart()))
         for name in waiting.keys() & lives.keys():
             self._context.error_log.succeeded(f"the start of agent {name!r}")
             del waiting[name]
@@ -234,7 +234,7 @@ class Keeper(Agent):
         hangs = isinstance(error, Timeout) and record is not None and record.status == "starting"
         return not (hangs and self._context.group.quorum_reachable)
 
-    async def _after_failure(self, name: str, error: QuorateError, last: _Waiting) -> _Waiting:
+    async def _after_failure(self, name: str, error: QuorateError, last: _Restart) -> _Restart:
         """Apply the retry policy to a failed start. Raises `_GiveUp`."""
         why, record = str(error), self._mine(name)
         kind, wait_s = failed_starts.failure_of(error)
@@ -261,7 +261,7 @@ class Keeper(Agent):
         if max(failures, losses) >= min(most, self.args.get("retry", [most])[0]):
             raise _GiveUp(f"gave up after {failures + losses} failed starts in a row: {why:.300}")
         life = 0 if record is None else record.life
-        return _Waiting(self._due_ms(self._backoff_s(failures + losses)), failures, life, losses)
+        return _Restart(self._due_ms(self._backoff_s(failures + losses)), failures, life, losses)
 
     async def _spend(self, why: str) -> int:
         """Count a restart, and return the number of restarts in the window. Raises `_GiveUp`."""
@@ -275,7 +275,7 @@ class Keeper(Agent):
         return len(times) + 1
 
     async def _start_missing(
-        self, lives: dict[str, int], waiting: Mapping[str, _Waiting]
+        self, lives: dict[str, int], waiting: Mapping[str, _Restart]
     ) -> dict[str, QuorateError]:
         """Stop the remains of the missing children in reverse order, and start them in order.
 
@@ -302,7 +302,7 @@ class Keeper(Agent):
         errors: dict[str, QuorateError] = {}
         for name in missing:
             try:
-                due_ms = max(waiting.get(name, _Waiting()).due_ms, self._not_before_ms.get(name, 0))
+                due_ms = max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
                 if due_ms <= self._context.group.time.now_ms():
                     await start(name)
             except QuorateError as error:

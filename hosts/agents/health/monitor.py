@@ -23,7 +23,7 @@ from quorate.hosts.agents.health.rules import (
     RemedyAction,
     evaluate,
 )
-from quorate.hosts.agents.health.state_copies import Backups, Corrupt
+from quorate.hosts.agents.health.state_copies import Corrupt, StateCopies
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import Status
@@ -91,7 +91,7 @@ class HealthMonitor:
         context: AgentContext,
         here: Mapping[str, Activation],
         restarts: Restarts,
-        backups: Backups,
+        backups: StateCopies,
     ) -> None:
         self._context = context
         self._now = context.group.clock.monotonic
@@ -346,6 +346,6 @@ async def _cleaned_up(agent: AgentHooks) -> None:
     await agent.on_cleanup()
 
 
-async def _restored(backups: Backups, why: str, agent: AgentHooks) -> None:
+async def _restored(backups: StateCopies, why: str, agent: AgentHooks) -> None:
     activation: Any = agent._activation  # pyright: ignore[reportPrivateUsage]
     await backups.restore(activation, why)

@@ -41,7 +41,7 @@ class Row(NamedTuple):
     value: bytes
 
 
-class Backup(NamedTuple):
+class StateCopy(NamedTuple):
     """One copy of an agent's state."""
 
     number: int
@@ -54,14 +54,14 @@ class Backup(NamedTuple):
     """The encoded result of `on_checkpoint`, or None if the class does not define it."""
 
 
-def pack(backup: Backup) -> bytes:
+def pack(backup: StateCopy) -> bytes:
     """Encode a copy, with its checksum first."""
     number, at, epoch, rows, memory = backup
     body = codec.dumps([_VERSION, number, at, epoch, [list(row) for row in rows], memory])
     return zlib.crc32(body).to_bytes(_CRC_BYTES, "big") + body
 
 
-def unpack(data: bytes) -> Backup:
+def unpack(data: bytes) -> StateCopy:
     """Decode a copy. Raises `CorruptStorage`."""
     body = data[_CRC_BYTES:]
     if len(data) < _CRC_BYTES or zlib.crc32(body) != int.from_bytes(data[:_CRC_BYTES], "big"):
@@ -71,14 +71,14 @@ def unpack(data: bytes) -> Backup:
         version, number, at, epoch, rows, memory = plain
         if version != _VERSION:
             raise CorruptStorage(f"a backup of an agent has version {version!r}")
-        return Backup(number, at, epoch, [Row(*row) for row in rows], memory)
+        return StateCopy(number, at, epoch, [Row(*row) for row in rows], memory)
     except (codec.Malformed, TypeError, ValueError) as error:
         raise CorruptStorage(f"a backup of an agent cannot be read: {error}") from error
 
 
-def newest(found: list[bytes | None]) -> Backup | None:
+def newest(found: list[bytes | None]) -> StateCopy | None:
     """Return the newest intact copy, or None."""
-    whole: list[Backup] = []
+    whole: list[StateCopy] = []
     for data in found:
         if data is None:
             continue
@@ -125,7 +125,7 @@ class RestoreReport(NamedTuple):
     """The number of keys that were deleted because they were created after the copy."""
 
 
-class Backups:
+class StateCopies:
     """Takes and restores the state copies of one host's agents."""
 
     def __init__(self, context: AgentContext) -> None:
@@ -173,7 +173,7 @@ class Backups:
             memory = codec.encode_value(await agent.on_checkpoint())
         last = newest([await state.read_hidden(place) for place in PLACES])
         number = 1 if last is None else last.number + 1
-        made = Backup(number, self._group.clock.wall(), activation.epoch, rows, memory)
+        made = StateCopy(number, self._group.clock.wall(), activation.epoch, rows, memory)
         data = pack(made)
         if len(data) > BACKUP_BYTES_MAX:
             self._counts["too_large"] += 1
@@ -239,7 +239,7 @@ class Backups:
             f"copy taken {now - last.at:.0f} s ago"
         )
 
-    async def _put_back(self, state: Any, last: Backup) -> int:
+    async def _put_back(self, state: Any, last: StateCopy) -> int:
         """Write the copy's values, and return the number of other keys that were deleted."""
         kept = {row.key for row in last.rows}
         removed = 0

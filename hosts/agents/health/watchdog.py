@@ -41,7 +41,7 @@ _TURN: Final = Activation._run.__code__  # pyright: ignore[reportPrivateUsage]
 log = logging.getLogger("quorate.watchdog")
 
 
-class Blocked(NamedTuple):
+class LoopStall(NamedTuple):
     """One event loop stall."""
 
     seconds: float
@@ -62,7 +62,7 @@ class Blocked(NamedTuple):
         )
 
 
-Listener = Callable[[Blocked], object]
+Listener = Callable[[LoopStall], object]
 
 
 class Watchdog:
@@ -103,7 +103,7 @@ class Watchdog:
         self.starved_total = 0
         """How often the whole process was starved."""
         self.longest_s = 0.0
-        self.last: deque[Blocked] = deque(maxlen=REPORTS_KEPT)
+        self.last: deque[LoopStall] = deque(maxlen=REPORTS_KEPT)
 
     @classmethod
     def of(cls, loop: asyncio.AbstractEventLoop, now: Callable[[], float]) -> Watchdog:
@@ -146,7 +146,7 @@ class Watchdog:
         self._asked_at = 0.0
         if took_s < self._limit_s or starved:
             return
-        blocked = Blocked(took_s, *(seen or ("", "", "")))
+        blocked = LoopStall(took_s, *(seen or ("", "", "")))
         self.blocked_total += 1
         self.longest_s = max(self.longest_s, took_s)
         self.last.append(blocked)
@@ -196,7 +196,7 @@ class Watchdog:
             if woke_at - asked_at >= SHOUT_S and not shouted:
                 shouted = True
                 seen = self._seen or ("", "", "")
-                log.warning("%s, and is still blocking it", Blocked(woke_at - asked_at, *seen))
+                log.warning("%s, and is still blocking it", LoopStall(woke_at - asked_at, *seen))
 
     def _frame(self) -> FrameType | None:
         return sys._current_frames().get(self._loop_thread)  # pyright: ignore[reportPrivateUsage]

@@ -74,7 +74,7 @@ class _InMemory:
             del self._answers[next(iter(self._answers))]
 
 
-class Anonymous:
+class AnonymousAgents:
     """The unnamed agents of one host."""
 
     def __init__(self, classes: Classes, activations: Activations, calls: Calls) -> None:

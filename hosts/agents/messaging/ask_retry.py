@@ -34,7 +34,7 @@ def is_repeated(options: dict[str, Any]) -> bool:
     return "retry" in options or options.get("delivery", "at_most_once") != "at_most_once"
 
 
-class Requested(Protocol):
+class AskHandle(Protocol):
     """The caller's handle for an ask that was sent."""
 
     target: str
@@ -72,10 +72,10 @@ class Ask(Protocol):
         options: dict[str, Any] | None,
         sender: Sender | None = None,
         /,
-    ) -> Requested: ...
+    ) -> AskHandle: ...
 
 
-class Repeated:
+class AskRetry:
     """One call, across all its attempts."""
 
     __slots__ = ("future", "id", "method", "sent", "target", "task")
@@ -85,22 +85,22 @@ class Repeated:
         self.method = method
         self.id = id_
         self.future: asyncio.Future[Any] | None = future
-        self.sent: Requested | None = None
+        self.sent: AskHandle | None = None
         """The latest attempt."""
         self.task: asyncio.Task[None] | None = None
 
     @property
     def degraded(self) -> bool:
-        """See `Requested`."""
+        """See `AskHandle`."""
         return self.sent is not None and self.sent.degraded
 
     @property
     def stops(self) -> bool:
-        """See `Requested`."""
+        """See `AskHandle`."""
         return self.sent is not None and self.sent.stops
 
     def cancel(self) -> bool:
-        """See `Requested`."""
+        """See `AskHandle`."""
         assert self.future is not None
         if self.sent is not None:
             if self.sent.stops:
@@ -110,7 +110,7 @@ class Repeated:
         return self.future.cancel()
 
     async def give_up(self) -> None:
-        """See `Requested`."""
+        """See `AskHandle`."""
         self._try_no_more()
         if self.sent is not None:
             await self.sent.give_up()
@@ -145,13 +145,13 @@ class AskRetries:
         self._rng = rng
         self._timeout_s = timeout_s
         self._ask, self._interceptor = ask, interceptor
-        self._calls: set[Repeated] = set()
+        self._calls: set[AskRetry] = set()
 
-    def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> Repeated:
+    def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> AskRetry:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
         timeout_s: float = options.get("timeout") or self._timeout_s
         sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))
-        call = Repeated(target, method, sent.get("request_id", ""), self._loop.create_future())
+        call = AskRetry(target, method, sent.get("request_id", ""), self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
@@ -180,7 +180,7 @@ class AskRetries:
 
     async def _repeat(
         self,
-        call: Repeated,
+        call: AskRetry,
         retry: Retry,
         attempt: Callable[[float], Awaitable[Any]],
         timeout_s: float,

@@ -20,7 +20,7 @@ from quorate.hosts.model.generators import STREAM
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.messaging.forwarding import Forwards
+    from quorate.hosts.agents.messaging.forwarding import ForwardingTable
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.agents.messaging.streams import Streams
     from quorate.hosts.model.classes import Method
@@ -41,7 +41,7 @@ class CallDeadlines:
         activations: Activations,
         streams: Streams,
         outbox: Outbox,
-        forwards: Forwards,
+        forwards: ForwardingTable,
         speaks: Callable[[str], int],
     ) -> None:
         self._clock = context.group.clock.monotonic

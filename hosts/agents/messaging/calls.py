@@ -25,7 +25,7 @@ from quorate.core.errors import (
 from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.messaging.ask_retry import AskRetries, Requested, is_repeated
+from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks, nobody_heard
@@ -126,7 +126,7 @@ class Calls:
         kwargs: dict[str, Any],
         options: dict[str, Any] | None,
         sender: Sender | None = None,
-    ) -> Requested:
+    ) -> AskHandle:
         """Send an ask, with retries if the options request them. Its `future` gets the reply.
 
         `sender` overrides the current turn as the sender. Raises `UsageError`, `Overloaded`,

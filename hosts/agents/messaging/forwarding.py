@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(slots=True)
-class Forward:
+class ForwardingEntry:
     """The forwarding entry of one agent."""
 
     host: str
@@ -24,11 +24,11 @@ class Forward:
     """Sending host -> the number of its last forwarded message."""
 
 
-class Forwards:
+class ForwardingTable:
     """The forwarding entries of one host."""
 
     def __init__(self) -> None:
-        self._by_name: dict[str, Forward] = {}
+        self._by_name: dict[str, ForwardingEntry] = {}
 
     def __bool__(self) -> bool:
         return bool(self._by_name)
@@ -38,9 +38,9 @@ class Forwards:
 
     def put(self, name: str, host: str, epoch: int, former_epoch: int, until: float) -> None:
         """Record that the agent moved to `host` under this epoch."""
-        self._by_name[name] = Forward(host, epoch, former_epoch, until)
+        self._by_name[name] = ForwardingEntry(host, epoch, former_epoch, until)
 
-    def of_message(self, name: str, epoch: int, present_epoch: int) -> Forward | None:
+    def of_message(self, name: str, epoch: int, present_epoch: int) -> ForwardingEntry | None:
         """Return the entry for a message that was sent under `epoch`.
 
         Returns None if the agent did not move away, or has been placed again since. `present_epoch`
@@ -52,7 +52,7 @@ class Forwards:
             return None
         return None if 0 < epoch < found.former_epoch else found
 
-    def of_flush(self, name: str, epoch: int) -> Forward | None:
+    def of_flush(self, name: str, epoch: int) -> ForwardingEntry | None:
         """Return the entry for a flush that was routed to `epoch` (0 if from its sender)."""
         found = self._by_name.get(name)
         return found if found is not None and found.epoch > epoch else None

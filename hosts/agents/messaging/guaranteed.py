@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from quorate.core.error_logging import PersistentErrors
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.messaging.ask_retry import Ask, Requested
+    from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
@@ -84,7 +84,7 @@ class RedeliveryLoop(NamedTuple):
 
     async def deliver(
         self,
-        send: Callable[[dict[str, Any]], Requested],
+        send: Callable[[dict[str, Any]], AskHandle],
         target: str,
         options: dict[str, Any],
         retry: Retry,
@@ -205,7 +205,7 @@ LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
 
 
-class _Letter(NamedTuple):
+class _PendingTell(NamedTuple):
     target: str
     method: str
     args: tuple[Any, ...]
@@ -230,7 +230,7 @@ class GuaranteedSender:
         self._number = 0
         self._sent_counts: dict[str, int] = {}
         """The number of messages that this host added to each stored queue."""
-        self._lines: dict[tuple[str, str], deque[_Letter]] = {}
+        self._lines: dict[tuple[str, str], deque[_PendingTell]] = {}
         """(sender, target) -> the unacknowledged messages, in order."""
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
         self._waiting = 0
@@ -274,7 +274,7 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        self._put(_Letter(target, method, args, kwargs, sent, sender, retry))
+        self._put(_PendingTell(target, method, args, kwargs, sent, sender, retry))
 
     # --- with the turn's commit -------------------------------------------------------------------
 
@@ -348,7 +348,7 @@ class GuaranteedSender:
 
     # --- until it is acknowledged -----------------------------------------------------------------
 
-    def _put(self, letter: _Letter) -> None:
+    def _put(self, letter: _PendingTell) -> None:
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         if self._waiting >= HELD_MESSAGES_MAX:
@@ -377,8 +377,8 @@ class GuaranteedSender:
             self._waiting -= 1
         del self._lines[key]
 
-    async def _until_acknowledged(self, letter: _Letter) -> None:
-        def send(options: dict[str, Any]) -> Requested:
+    async def _until_acknowledged(self, letter: _PendingTell) -> None:
+        def send(options: dict[str, Any]) -> AskHandle:
             return self._ask(*letter[:4], options, self._sender(letter.sender))
 
         error = await self._acknowledging.deliver(
@@ -392,7 +392,7 @@ class GuaranteedSender:
         record = self._directory.peek(name) if name else None
         return Sender(self._context.host_id, name, 0 if record is None else record.epoch)
 
-    def _keep_dead(self, letter: _Letter, who: str, why: str) -> None:
+    def _keep_dead(self, letter: _PendingTell, who: str, why: str) -> None:
         dead = DeadLetter(self._group.clock.wall(), letter.target, letter.method, "tell", who, why)
         body = wire.encode_call(letter.args, letter.kwargs, letter.method)
         self._dead_letters.keep(dead, body, partial(self._put, letter))
@@ -419,7 +419,7 @@ class GuaranteedSender:
             retry = Retry(
                 durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000
             )
-            letter = _Letter(
+            letter = _PendingTell(
                 target, durable.method, *wire.decode_call(durable.body), options, "", retry
             )
             self._keep_dead(letter, durable.sender, durable.why)

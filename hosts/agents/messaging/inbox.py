@@ -26,7 +26,7 @@ from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.attempts import was_attempt
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.messaging.forwarding import Forwards
+from quorate.hosts.agents.messaging.forwarding import ForwardingTable
 from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
@@ -102,7 +102,7 @@ class Inbox:
         self._is_moving = is_moving
         self._clock = context.group.clock.monotonic
         self._peers: dict[str, Peer] = {}
-        self.forwards = Forwards()
+        self.forwards = ForwardingTable()
         self._flushes: dict[str, list[wire.Envelope]] = {}
         """Flushes that wait until a moving agent has left or its move is abandoned."""
         self._given_back: dict[tuple[str, str], int] = {}

@@ -15,7 +15,7 @@ from quorate.hosts.model.durable import manner_of
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
-    from quorate.hosts.agents.messaging.ask_retry import Requested
+    from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.model.classes import Method
 
@@ -25,7 +25,7 @@ class Pending:
 
     __slots__ = ("_message",)
 
-    def __init__(self, message: Requested) -> None:
+    def __init__(self, message: AskHandle) -> None:
         self._message = message
 
     def __await__(self) -> Generator[Any, None, Any]:

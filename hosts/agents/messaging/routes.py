@@ -39,7 +39,7 @@ class Route:
             self.tells_seen = tells_before
 
 
-class Hold:
+class HeldMessages:
     """The messages for one agent that wait until their destination is known."""
 
     __slots__ = ("closed", "fresh", "hint", "returned", "returned_by")

@@ -34,7 +34,7 @@ from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.flushes import Flushes
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy_types import started
-from quorate.hosts.agents.messaging.routes import Hold, Route
+from quorate.hosts.agents.messaging.routes import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
@@ -92,7 +92,7 @@ class MessageRouter:
         self.pending: dict[int, OutgoingMessage] = {}
         """Asks that were sent to other hosts, by number."""
         self.routes: dict[str, Route] = {}
-        self.holds: dict[str, Hold] = {}
+        self.holds: dict[str, HeldMessages] = {}
         self._flushes = Flushes(context, outbox)
         self.on_flushed = self._flushes.on_flushed
         self._overtaken: dict[str, int] = {}
@@ -229,24 +229,24 @@ class MessageRouter:
 
     # --- holding ----------------------------------------------------------------------------------
 
-    def _put(self, hold: Hold, target: str, message: Message) -> None:
+    def _put(self, hold: HeldMessages, target: str, message: Message) -> None:
         if len(hold) >= HELD_MESSAGES_MAX:
             text = f"{HELD_MESSAGES_MAX} messages are already waiting for agent {target!r}"
             self.end_badly(target, message, Overloaded(text, retry_after=FULL_RETRY_AFTER_S))
             return
         hold.fresh.append(message)
 
-    def hold(self, target: str) -> Hold:
+    def hold(self, target: str) -> HeldMessages:
         """Return the hold for a name. If it is new, start a task that locates the agent."""
         hold = self.holds.get(target)
         if hold is None:
-            hold = self.holds[target] = Hold()
+            hold = self.holds[target] = HeldMessages()
             self._counts["held"] += 1
             if not self._stopped:
                 self._tasks.spawn(self._find(target, hold))
         return hold
 
-    async def _find(self, target: str, hold: Hold) -> None:
+    async def _find(self, target: str, hold: HeldMessages) -> None:
         """Locate the agent, flush the old routes, and send the held messages."""
         await asyncio.sleep(0)  # collect the messages that return in this iteration
         try:
@@ -272,7 +272,7 @@ class MessageRouter:
             if self.holds.get(target) is hold:
                 del self.holds[target]
 
-    def _until(self, target: str, hold: Hold) -> float:
+    def _until(self, target: str, hold: HeldMessages) -> float:
         """Fail expired messages, and return the latest remaining deadline, or 0."""
         now = self._clock()
         last = 0.0
@@ -296,14 +296,14 @@ class MessageRouter:
         why = self._directory.why_unplaced(target)
         return f"{text}: {why}" if why else text
 
-    async def _back_off(self, target: str, hold: Hold, until: float) -> None:
+    async def _back_off(self, target: str, hold: HeldMessages, until: float) -> None:
         """Back off exponentially if messages keep being returned."""
         times = max((message.times_back for message in hold.returned), default=0)
         if times > 1:
             wait_s = backoff_s(times - 1, AGAIN_S, AGAIN_MAX_S)
             await self._directory.wait(target, min(until, self._clock() + wait_s))
 
-    async def _place(self, target: str, hold: Hold, until: float) -> tuple[str, int]:
+    async def _place(self, target: str, hold: HeldMessages, until: float) -> tuple[str, int]:
         """Return the agent's reachable (host, epoch), or ("", 0) if the lookup must be repeated.
 
         Raises `AgentNotFound`, or the error that prevents delivery.
@@ -344,7 +344,7 @@ class MessageRouter:
                 f"agent {target!r}: this host cannot reach a majority or the agent's host"
             )
 
-    async def _flush(self, target: str, hold: Hold) -> bool:
+    async def _flush(self, target: str, hold: HeldMessages) -> bool:
         """Wait until the messages on old routes have arrived or been returned.
 
         Returns whether that brought new information, so that the lookup must be repeated.

@@ -268,7 +268,7 @@ class StreamWriter:
     # --- the turn ---------------------------------------------------------------------------------
 
     async def put(self, piece: object, turn: Turn) -> None:
-        """See `model.generators.Pieces`."""
+        """See `model.generators.StreamChannel`."""
         what = f"{turn.activation.name!r}, {turn.message.method}"
         body = wire.encode_answer(piece, what, wire.ORDINARY_BODY_BYTES_MAX)
         self.count += 1

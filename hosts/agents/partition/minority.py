@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 REPORTS_KEPT: Final = 1000
 
 
-class ApartReport(NamedTuple):
+class MinorityReport(NamedTuple):
     """An agent that answered on a side without a majority. The admin API shows this name."""
 
     name: str
@@ -50,7 +50,7 @@ class ApartReport(NamedTuple):
     present_epoch: int
 
 
-class _Detached:
+class _DetachedActivation:
     """An activation that continues without the Raft group."""
 
     __slots__ = ("activation", "since", "stands_in", "turns_before", "writes_before")
@@ -76,8 +76,8 @@ class Minority:
     activations: Activations
 
     def __post_init__(self) -> None:
-        self._detached: dict[str, _Detached] = {}
-        self.kept: deque[ApartReport] = deque(maxlen=REPORTS_KEPT)
+        self._detached: dict[str, _DetachedActivation] = {}
+        self.kept: deque[MinorityReport] = deque(maxlen=REPORTS_KEPT)
 
     def policy_of(self, record: AgentRecord) -> str:
         cls = self.classes.get(record.kind)
@@ -103,7 +103,7 @@ class Minority:
 
     def _go_on(self, activation: Activation, policy: str, *, stands_in: bool) -> None:
         wall = self.context.group.clock.wall()
-        self._detached[activation.name] = _Detached(activation, wall, stands_in=stands_in)
+        self._detached[activation.name] = _DetachedActivation(activation, wall, stands_in=stands_in)
         activation.degraded = True
         activation.read_only = not policies.may_write(policy)
         activation.nudge()
@@ -177,11 +177,11 @@ class Minority:
                 activation.degraded = activation.read_only = False
                 self.activations.lose(activation)
 
-    def _report(self, one: _Detached) -> None:
+    def _report(self, one: _DetachedActivation) -> None:
         activation = one.activation
         now = self.directory.lookup(activation.name)
         self.kept.append(
-            ApartReport(
+            MinorityReport(
                 activation.name,
                 policies.policy_of(activation.spec.partition, activation.cls.cls.partition),
                 self.context.host_id,

@@ -22,7 +22,7 @@ from quorate.core.retry_policy import after_failure
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import counts
 from quorate.hosts.agents.reminders import failure_counts
-from quorate.hosts.agents.reminders.due_queue import Delivery, Key, Schedule
+from quorate.hosts.agents.reminders.due_queue import Delivery, DueQueue, Key
 from quorate.hosts.agents.reminders.fairness import SLOT_S, FairQueue
 from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error, undelivered_ms
@@ -63,7 +63,7 @@ class Deliveries:
         self._context = context
         self._group = context.group
         self._this_host = this_host
-        self.schedule = Schedule()
+        self.schedule = DueQueue()
         self._changed: dict[str, bool] = {}
         """Agents to be looked up again, in order, and whether each was just taken over."""
         self._queue = FairQueue()

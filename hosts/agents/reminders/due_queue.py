@@ -51,7 +51,7 @@ class Delivery:
         return f"<Delivery {self.name!r} {self.key!r} due {self.due_ms}>"
 
 
-class Schedule:
+class DueQueue:
     """The pending deliveries of one host."""
 
     def __init__(self) -> None:

@@ -29,7 +29,7 @@ class Plan(NamedTuple):
     """0 for a reminder that fires once."""
 
 
-class Next(NamedTuple):
+class NextFiring(NamedTuple):
     """The state of a reminder after a firing."""
 
     due_ms: int
@@ -108,9 +108,9 @@ def stands_already(present: Reminder, wanted: Plan, data: bytes, *, at: bool) ->
     return not at or min(shift_ms, wanted.period_ms - shift_ms) <= tolerance_ms
 
 
-def after_firing(reminder: Reminder, now_ms: int) -> Next:
+def after_firing(reminder: Reminder, now_ms: int) -> NextFiring:
     """Return the next due time after a firing now, and the number of missed firings."""
     if not reminder.period_ms:
-        return Next(0, 0)
+        return NextFiring(0, 0)
     missed = max(0, now_ms - reminder.due_ms) // reminder.period_ms
-    return Next(reminder.due_ms + (missed + 1) * reminder.period_ms, missed)
+    return NextFiring(reminder.due_ms + (missed + 1) * reminder.period_ms, missed)

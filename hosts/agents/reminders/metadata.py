@@ -21,7 +21,7 @@ from quorate.hosts.model.durable_message import RETRY, retry_fields
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.activation_protocol import Holder
+    from quorate.hosts.model.activation_protocol import ActivationProtocol
     from quorate.hosts.model.turn import Turn
 
 NAMESPACE: Final = "quorate.reminders.carried"
@@ -49,7 +49,7 @@ class Row(NamedTuple):
         return not (later_ms % self.period_ms if self.period_ms else later_ms)
 
 
-def _key(holder: Holder | AgentRecord, id_: str) -> str:
+def _key(holder: ActivationProtocol | AgentRecord, id_: str) -> str:
     return blake2b(f"{holder.name}*{holder.life}*{id_}".encode(), digest_size=16).hexdigest()
 
 
@@ -102,7 +102,7 @@ def _pending(group: Group, turn: Turn, key: str) -> Row | None:
     return None if written[-1] is None else Row(*codec.loads(written[-1]))
 
 
-def kept(group: Group, holder: Holder, reminder: Reminder) -> tracing.Carried:
+def kept(group: Group, holder: ActivationProtocol, reminder: Reminder) -> tracing.Carried:
     """Return the trace context for this firing."""
     row = _read(group.machine.kv_get(_key(holder, reminder.id), NAMESPACE))
     if row is None or not row.is_of(reminder):

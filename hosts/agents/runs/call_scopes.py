@@ -18,7 +18,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
-from quorate.hosts.agents.runs.replay.tasks import Blocked, digest
+from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.steps import StepCall, current_run
 from quorate.hosts.model.durable import fitting_id
@@ -34,8 +34,8 @@ Put = Callable[["WriteKeywords"], Awaitable[object]]
 Work = Callable[["StepScope"], Awaitable[Any]]
 
 
-class Job(WaitingStep, Protocol):
-    """The part of `step_runner.Job` that a scope uses."""
+class RunningStep(WaitingStep, Protocol):
+    """The part of `step_runner.RunningStep` that a scope uses."""
 
     name: str
     call: StepCall
@@ -54,7 +54,7 @@ class Body(Protocol):
     def warn_of_arguments(self, name: str, /) -> None: ...
 
 
-current_step: ContextVar[tuple[Children, Job, StepOutput, Turn | None] | None] = ContextVar(
+current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] | None] = ContextVar(
     "quorate_step", default=None
 )
 """Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
@@ -101,7 +101,7 @@ def _child_id(children: Children, identity: int) -> str:
 class StepScope:
     """The calls of one attempt of a step."""
 
-    def __init__(self, children: Children, job: Job) -> None:
+    def __init__(self, children: Children, job: RunningStep) -> None:
         self.children, self._job = children, job
         self._request_id = children.journal.request_id(job.name)
         self._counts: Counter[str] = Counter()
@@ -300,7 +300,7 @@ class BodyScope:
         def check() -> str:
             if replaced:
                 return f"it has called {replaced[-1]!r} at this point, not {name!r}. {_HINT}"
-            if self._unmatched[content] and sequencer.scheduler.blocked() is Blocked.INSIDE:
+            if self._unmatched[content] and sequencer.scheduler.blocked() is BlockedOn.INSIDE:
                 return f"it has made the call {name!r} in another task. {_HINT}"
             return ""
 

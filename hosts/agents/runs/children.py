@@ -55,7 +55,7 @@ MESSAGES: Final = "messages"
 
 
 class WaitingStep(Protocol):
-    """A step that can wait for a child: see `step_runner.Job`."""
+    """A step that can wait for a child: see `step_runner.RunningStep`."""
 
     waits_until_ms: Callable[[], int | None] | None
 

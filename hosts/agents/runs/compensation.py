@@ -19,7 +19,7 @@ from quorate.hosts.agents.runs.child_links import Link, links_of
 from quorate.hosts.agents.runs.function_refs import NAMELESS, resolve
 from quorate.hosts.agents.runs.rows import UNDO, StepRow, kind_of, with_failed_undos
 from quorate.hosts.agents.runs.run import Run
-from quorate.hosts.agents.runs.step_runner import Job, StepWork
+from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.steps import StepCall
 from quorate.hosts.model.log_context import working
 
@@ -46,7 +46,7 @@ def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
     return [name for _, name in sorted(found, reverse=True)]
 
 
-def _children_to_undo(activation: Activation, work: StepWork) -> dict[str, StepCall]:
+def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, StepCall]:
     """Return an undo for each attached child with a failed undo, so that the parent shows it."""
     group, journal = activation.host.context.group, work.children.journal
 
@@ -67,7 +67,7 @@ def _children_to_undo(activation: Activation, work: StepWork) -> dict[str, StepC
 async def undo_steps(
     activation: Activation,
     journal: Journal,
-    work: StepWork,
+    work: StepRunner,
     asked: Mapping[str, StepCall],
     failure: list[Any],
 ) -> list[Any]:
@@ -86,7 +86,9 @@ async def undo_steps(
         if kept is None:
             call = children.get(name) or _call(activation, journal, name, asked.get(name))
             with working(activation, "", journal.run.carried):
-                job = Job(UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name))
+                job = RunningStep(
+                    UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name)
+                )
                 work.undoing = job
                 kept = await work.do(job)
         if kept is not None and kept.error is not None:

@@ -30,10 +30,10 @@ from quorate.hosts.agents.runs.output import EventChannel
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import labels
 from quorate.hosts.agents.runs.replay.interface import Outcome
-from quorate.hosts.agents.runs.replay.tasks import Blocked
+from quorate.hosts.agents.runs.replay.tasks import BlockedOn
 from quorate.hosts.agents.runs.retry_plan import unhandled_failures
 from quorate.hosts.agents.runs.rows import CONTINUE, ENDING, OVER, RUNS, WARNING, RunRow
-from quorate.hosts.agents.runs.step_runner import StepWork, with_traceback
+from quorate.hosts.agents.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.watch import suspension_text
 from quorate.hosts.model.envelope import error_parts
@@ -90,7 +90,7 @@ class RunExecution:
         self._on_over, self._known_patches = on_over, known_patches
         self._left = False
         self._replayed_rows = len(journal.steps)
-        self._work = StepWork(activation, journal)
+        self._work = StepRunner(activation, journal)
         self._work.suspect = suspect
         self._guard = activation.host.crashes.guard(
             activation, f"run {self.id}", f"the body of run {self.id!r}", suspect=suspect
@@ -197,7 +197,7 @@ class RunExecution:
         if self._guard is None:
             return
         sequencer = body.sequencer
-        is_quiet = sequencer.is_idle(Blocked.UNKNOWN) or sequencer.outcome.done()
+        is_quiet = sequencer.is_idle(BlockedOn.UNKNOWN) or sequencer.outcome.done()
         has_settled = self._work.has_started or is_quiet
         if has_settled and self.activation.holds:  # otherwise it may have frozen the host
             self._guard.finish()
@@ -357,7 +357,7 @@ class RunExecution:
         if self._body is None or self._executor is None:
             return None
         until_ms = self._executor.waits_until_ms()
-        is_idle = until_ms is not None and self._body.sequencer.is_idle(Blocked.INSIDE)
+        is_idle = until_ms is not None and self._body.sequencer.is_idle(BlockedOn.INSIDE)
         return until_ms if is_idle else None
 
     def rests_until(self, idle_s: float) -> int | None:

@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.function_refs import reference
 from quorate.hosts.agents.runs.rows import WARNING, StepRow, kind_of
-from quorate.hosts.agents.runs.step_runner import Job, StepWork
+from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waits import Wait, Waits
 from quorate.hosts.model.call_user_code import failed
@@ -66,12 +66,12 @@ class LiveExecutor:
 
     sequencer: Sequencer
 
-    def __init__(self, activation: Activation, journal: Journal, work: StepWork) -> None:
+    def __init__(self, activation: Activation, journal: Journal, work: StepRunner) -> None:
         self._activation, self._journal, self._work = activation, journal, work
         self._loop = activation.host.context.loop
         self._waits = Waits(activation.host.context, journal, lambda: self.sequencer.wake())
         self._slots: deque[_Slot] = deque()
-        self._jobs: dict[Job, asyncio.Task[None] | None] = {}
+        self._jobs: dict[RunningStep, asyncio.Task[None] | None] = {}
         self._numbered: dict[Request, _Slot] = {}
         """Steps whose rows are being committed."""
         self._writes: dict[asyncio.Task[None], None] = {}
@@ -133,7 +133,7 @@ class LiveExecutor:
             request.on_cancel = lambda _: self._cancel_wait(wait)
             return
         make_row, discard_row = partial(self._step_row, request), partial(self._discard, request)
-        job = Job(request.name, request.call, request.reader, make_row, discard_row)
+        job = RunningStep(request.name, request.call, request.reader, make_row, discard_row)
         request.on_cancel = lambda _: job.interrupt()
         self._jobs[job] = None  # an eager task may end before `create_task` returns
         task = self.sequencer.scheduler.start_outside(self._begin(job, request), request.context)
@@ -172,7 +172,7 @@ class LiveExecutor:
 
     # --- steps ------------------------------------------------------------------------------------
 
-    async def _begin(self, job: Job, request: Request) -> None:
+    async def _begin(self, job: RunningStep, request: Request) -> None:
         """Execute a step. If its first attempt simply succeeds, this is its only task.
 
         User code can cancel its task, leave it marked as cancelling, and change its context. So
@@ -205,7 +205,7 @@ class LiveExecutor:
             self._fail(error)
         self._on_step_ended(job, request, row)
 
-    def _hand_on(self, job: Job, request: Request, context: Context, rest: _Work) -> None:
+    def _hand_on(self, job: RunningStep, request: Request, context: Context, rest: _Work) -> None:
         if job.abandoned or (self._run_task is not None and self._run_task.cancelling()):
             self._on_step_ended(job, request, None)
             return
@@ -213,12 +213,12 @@ class LiveExecutor:
         if job in self._jobs:
             self._jobs[job] = task
 
-    async def _do_all(self, job: Job) -> StepRow | None:
+    async def _do_all(self, job: RunningStep) -> StepRow | None:
         if job.name in self._journal.steps:
             await self._journal.forget_step(job.name)
         return await self._work.do(job)
 
-    async def _do(self, job: Job, request: Request, work: _Work) -> None:
+    async def _do(self, job: RunningStep, request: Request, work: _Work) -> None:
         row = None
         try:
             row = await work()
@@ -229,7 +229,7 @@ class LiveExecutor:
             self._fail(error)
         self._on_step_ended(job, request, row)
 
-    def _on_step_ended(self, job: Job, request: Request, row: StepRow | None) -> None:
+    def _on_step_ended(self, job: RunningStep, request: Request, row: StepRow | None) -> None:
         del self._jobs[job]
         # Both refer to the job, which refers to the request: each step would leave a cycle.
         request.on_cancel = request.context = None

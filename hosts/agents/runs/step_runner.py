@@ -48,7 +48,7 @@ KEPT_ATTEMPTS_MAX: Final = 10
 ATTEMPT_ERROR_CHARS_MAX: Final = 200
 
 
-class Job:
+class RunningStep:
     """One step or undo that is being executed.
 
     Args:
@@ -109,7 +109,7 @@ class Job:
             stop()
 
 
-class StepWork:
+class StepRunner:
     """Executes the steps of one run on this host."""
 
     def __init__(self, activation: Activation, journal: Journal) -> None:
@@ -124,26 +124,26 @@ class StepWork:
         """Whether a step that starts now may have been running when the last host crashed."""
         self.has_started = False
         """Whether a step was started while the agent had suspect work."""
-        self.undoing: Job | None = None
+        self.undoing: RunningStep | None = None
         """The undo that is being executed."""
 
-    def is_plain(self, job: Job) -> bool:
+    def is_plain(self, job: RunningStep) -> bool:
         """Return whether the job can begin with `attempt`, because nothing has to precede that."""
         journal = self._journal
         is_guarded = self.suspect or self._activation in self._watched
         is_known = job.name in journal.steps or job.name in journal.failures
         return not (is_guarded or is_known or self._is_own(job))
 
-    def resume(self, job: Job, first: Outcome) -> Awaitable[StepRow | None]:
+    def resume(self, job: RunningStep, first: Outcome) -> Awaitable[StepRow | None]:
         """Like `do`, for a job whose first `attempt` had this outcome."""
         return self._do(job, first)
 
-    async def keep(self, job: Job, row: StepRow) -> StepRow:
+    async def keep(self, job: RunningStep, row: StepRow) -> StepRow:
         """Commit the row of a job, and return it. Raises `Fenced`."""
         await self._journal.keep_step(job.name, row)
         return row
 
-    def do(self, job: Job) -> Awaitable[StepRow | None]:
+    def do(self, job: RunningStep) -> Awaitable[StepRow | None]:
         """Return the job's committed row, or None if it was interrupted.
 
         Raises:
@@ -159,7 +159,7 @@ class StepWork:
             job.guard = crashes.guard(self._activation, work, what, suspect=self.suspect)
         return self._do(job) if job.guard is None else self._do_guarded(job, job.guard)
 
-    async def _do_guarded(self, job: Job, guard: Guard) -> StepRow | None:
+    async def _do_guarded(self, job: RunningStep, guard: Guard) -> StepRow | None:
         try:
             row = await self._do(job)
             if row is not None:
@@ -169,7 +169,7 @@ class StepWork:
         finally:
             guard.pause()
 
-    async def _do(self, job: Job, first: Outcome | None = None) -> StepRow | None:
+    async def _do(self, job: RunningStep, first: Outcome | None = None) -> StepRow | None:
         retry, task = job.call.retry, asyncio.current_task()
         assert task is not None
         job.failures, resume_at = self._earlier_failures(job)
@@ -217,7 +217,7 @@ class StepWork:
         return None
 
     async def _keep_failure(
-        self, job: Job, error: BaseException, began_ms: int, wait_s: float
+        self, job: RunningStep, error: BaseException, began_ms: int, wait_s: float
     ) -> None:
         """Record an attempt that will be retried. Raises `Fenced`."""
         kind, text, _, more = _failure_of(job, error)
@@ -229,7 +229,7 @@ class StepWork:
         row = StepRow(0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed)
         await self._journal.keep_failures(job.name, job.failures, wait_s, row)
 
-    def _earlier_failures(self, job: Job) -> tuple[int, float]:
+    def _earlier_failures(self, job: RunningStep) -> tuple[int, float]:
         """Return the attempts that failed on other hosts, and when their backoff ends (or 0)."""
         if job.call.retry is None or job.name not in self._journal.failures:
             return 0, 0.0
@@ -237,17 +237,17 @@ class StepWork:
         left_s = min((due_ms - self._journal.now_ms()) / 1000, job.call.retry.delay_max)
         return count, self._now() + left_s
 
-    def _is_own(self, job: Job) -> bool:
+    def _is_own(self, job: RunningStep) -> bool:
         return getattr(job.call.fn, "__self__", None) is self._activation.agent
 
-    def attempt(self, job: Job) -> Awaitable[bytes]:
+    def attempt(self, job: RunningStep) -> Awaitable[bytes]:
         """Make one attempt in the current task, which an interruption cancels."""
         task = asyncio.current_task()
         if task is None or not job.wanted:  # interrupted before this task started
             raise asyncio.CancelledError
         return self._call(job, task.cancel)
 
-    async def _call(self, job: Job, stop: Callable[[], object] | None) -> bytes:
+    async def _call(self, job: RunningStep, stop: Callable[[], object] | None) -> bytes:
         """Make one attempt and return its encoded result. A turn is interrupted by its message."""
         name, (fn, args, _, timeout_s, undo, _, _) = job.name, job.call
         if not self._activation.holds:
@@ -301,7 +301,7 @@ class StepWork:
         finally:
             work.close()
 
-    async def _in_turn(self, job: Job) -> StepRow | None:
+    async def _in_turn(self, job: RunningStep) -> StepRow | None:
         """Execute a method of the agent itself, whose writes and result are one commit."""
         activation, name, carried = self._activation, job.name, tracing.capture()
         began = in_doubt = False
@@ -373,7 +373,7 @@ class StepWork:
             raise Fenced(f"run {self._journal.id!r}: its agent left this host")
 
 
-async def _stoppable(job: Job, stop: Callable[[], object] | None, work: Awaitable[T]) -> T:
+async def _stoppable(job: RunningStep, stop: Callable[[], object] | None, work: Awaitable[T]) -> T:
     if stop is None:
         return await work
     job.stop = stop
@@ -397,7 +397,7 @@ def _reset(tokens: tuple[Token[Any], ...]) -> None:
         pass  # the coroutine is being closed from another context
 
 
-def _failure_of(job: Job, error: BaseException) -> list[Any]:
+def _failure_of(job: RunningStep, error: BaseException) -> list[Any]:
     if isinstance(error, asyncio.CancelledError):
         return error_parts(Cancelled(f"step {job.name!r} cancelled itself"))
     return with_traceback(as_agent_error(error))

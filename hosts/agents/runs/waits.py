@@ -111,7 +111,7 @@ class Wait:
         return min(self.over_at - now, (self.until_ms + REPORT_DELAY_MS - now_ms) / 1000)
 
 
-class _ByTime:
+class _WaitHeap:
     """A heap of waits. Those that are no longer in `live` are skipped."""
 
     def __init__(self, live: dict[Wait, None]) -> None:
@@ -153,8 +153,8 @@ class Waits:
         self.open: dict[Wait, None] = {}
         self.needs_poll = False
         self._number = 0
-        self._by_clock, self._by_cluster_time = _ByTime(self.open), _ByTime(self.open)
-        self._to_record = _ByTime(self.open)
+        self._by_clock, self._by_cluster_time = _WaitHeap(self.open), _WaitHeap(self.open)
+        self._to_record = _WaitHeap(self.open)
         self._receivers: dict[str, OrderedDict[Wait, None]] = {}
         self._changed_names: dict[str, None] = {}
         """The names of messages that may have become deliverable since the last `poll`."""

@@ -26,9 +26,9 @@ from quorate.hosts.agents.state.event_logs import AgentLogs, Turns
 from quorate.hosts.agents.state.memory import AgentMemory, Undo
 from quorate.hosts.agents.state.options import (
     ReadOptions,
-    Requested,
     WriteOptions,
-    asked,
+    WriteSpec,
+    parse_write,
     read_level,
 )
 from quorate.hosts.agents.state.progress import Progress
@@ -144,7 +144,7 @@ class AgentState(TypedKeys):
     async def _put(self, key: str, value: bytes | None, options: Any) -> TurnReceipt:
         full = self._keys.full(key)
         buffer = self._writing(key)
-        requested = asked(options, self._level(), key, crdt=False)
+        requested = parse_write(options, self._level(), key, crdt=False)
         if requested.level == "strong":
             self._refuse_degraded(key)
         if not self._progress.core.whole or self._progress.in_doubt:
@@ -184,7 +184,7 @@ class AgentState(TypedKeys):
         """
         full = self._keys.full(key)
         buffer = self._writing(key)
-        requested = asked(options, self._level(), key, crdt=False)
+        requested = parse_write(options, self._level(), key, crdt=False)
         if requested.level == "strong":
             self._refuse_degraded(key)
         until = self._plane.until(options.get("timeout"))
@@ -236,7 +236,7 @@ class AgentState(TypedKeys):
             mismatch = f"{self._keys.what(full)} has version {present}, not {version}"
             raise CompareFailed(f"{mismatch}; nothing was written", present)
         self._reads.report_hidden(full, buffer, view.value, data)
-        return buffer.put_any_size(full, data, Requested("strong"))
+        return buffer.put_any_size(full, data, WriteSpec("strong"))
 
     async def operate(
         self, key: str, kind: str, op: str, args: list[Any], **options: Unpack[WriteOptions]
@@ -262,7 +262,7 @@ class AgentState(TypedKeys):
         """
         full = self._keys.full(key)
         buffer = self._writing(key)
-        requested = asked(options, self._level(), key, crdt=True)
+        requested = parse_write(options, self._level(), key, crdt=True)
         if not self._progress.core.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         state = self._reads.state_of(full, kind)
@@ -477,7 +477,7 @@ class AgentState(TypedKeys):
         full = self._keys.prefix + key
         buffer = self._writing(key)
         await self._reads.bring(full, self._plane.until(None))
-        buffer.put(full, data, Requested("eventual"))
+        buffer.put(full, data, WriteSpec("eventual"))
 
     @property
     def in_doubt(self) -> bool:

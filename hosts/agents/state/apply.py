@@ -16,10 +16,10 @@ from quorate.consistency.replica.states import CrdtState, RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.errors import WrongType
 from quorate.hosts.agents.state.buffer import BY_STATE, TurnBuffer
-from quorate.hosts.agents.state.markers import Joined, Put, Redo, TurnMark
+from quorate.hosts.agents.state.markers import EncodedDelta, Put, Redo, TurnMark
 
 
-class Operate(NamedTuple):
+class CrdtOperations(NamedTuple):
     """Operations on one CRDT that are applied at commit, with dots from this host's log."""
 
     key: str
@@ -40,7 +40,7 @@ class LocalPart(NamedTuple):
 
     mark: TurnMark
     puts: list[Put]
-    operations: list[Operate]
+    operations: list[CrdtOperations]
     deltas: list[Delta]
     size_bytes: int
 
@@ -53,7 +53,7 @@ class LocalPart(NamedTuple):
 def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: bool) -> LocalPart:
     """Extract a buffer's local updates. With `again`, CRDTs become deltas that can be replayed."""
     puts = [Put(key, value) for key, value in buffer.puts.items()]
-    operations: list[Operate] = []
+    operations: list[CrdtOperations] = []
     deltas: list[Delta] = []
     for key, draft in buffer.drafts.items():
         if again or draft.kind in BY_STATE:
@@ -62,7 +62,7 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
             if draft.delta is not None:
                 deltas.append(Delta(key, draft.delta, draft.stamp))
         else:
-            operations.append(Operate(key, draft.kind, draft.ops))
+            operations.append(CrdtOperations(key, draft.kind, draft.ops))
     return LocalPart(mark, puts, operations, deltas, buffer.local_bytes + 128)
 
 
@@ -108,7 +108,7 @@ def as_redo(part: LocalPart, host: str, prefix: str) -> Redo:
         part.mark,
         host,
         [Put(key[cut:], value) for key, value in part.puts],
-        [Joined(key[cut:], delta.wire(), stamp) for key, delta, stamp in part.deltas],
+        [EncodedDelta(key[cut:], delta.wire(), stamp) for key, delta, stamp in part.deltas],
     )
 
 

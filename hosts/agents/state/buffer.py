@@ -21,7 +21,7 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.state.markers import DOTS_MAX
-from quorate.hosts.agents.state.options import LEVELS, Requested
+from quorate.hosts.agents.state.options import LEVELS, WriteSpec
 from quorate.hosts.agents.state.receipts import TurnReceipt
 
 # --------------------------------------------------------------------------------------------------
@@ -210,7 +210,7 @@ class TurnBuffer:
 
     # --- writing ----------------------------------------------------------------------------------
 
-    def put(self, key: str, value: bytes | None, asked: Requested) -> TurnReceipt:
+    def put(self, key: str, value: bytes | None, asked: WriteSpec) -> TurnReceipt:
         """Write an encoded value; None deletes. Raises `LimitExceeded`, `WrongType`."""
         if self.done:
             self._refuse(key)
@@ -231,7 +231,7 @@ class TurnBuffer:
             self.local_bytes += size_bytes
         return self._asked(asked)
 
-    def put_any_size(self, key: str, value: bytes | None, asked: Requested) -> TurnReceipt:
+    def put_any_size(self, key: str, value: bytes | None, asked: WriteSpec) -> TurnReceipt:
         """Like `put`, but a strong value that does not fit the commit becomes a large value."""
         if (
             value is None
@@ -260,7 +260,7 @@ class TurnBuffer:
         op: str,
         args: list[Any],
         state: CrdtState | None,
-        asked: Requested,
+        asked: WriteSpec,
     ) -> TurnReceipt:
         """Buffer one operation on a CRDT that is in `state`. Raises `UsageError` or a subclass."""
         if self.done:
@@ -351,7 +351,7 @@ class TurnBuffer:
                 'consistency="strong"'
             )
 
-    def _asked(self, asked: Requested) -> TurnReceipt:
+    def _asked(self, asked: WriteSpec) -> TurnReceipt:
         receipt, level = self.receipt, asked.level
         if level != receipt.asked:
             if LEVELS[level] > LEVELS.get(receipt.asked, 0):

@@ -35,13 +35,13 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.agent_commands import Committed
+from quorate.core.group.agent_commands import CommitResult
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import Dots, Row, TurnBuffer
-from quorate.hosts.agents.state.deduplication import Deduplicator, Request, Requests
+from quorate.hosts.agents.state.deduplication import Deduplicator, Request, StoredResults
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
@@ -78,7 +78,7 @@ class Committer:
     def __init__(self, progress: Progress, settling: CommitResolver, pause: BackupBarrier) -> None:
         self._progress = progress
         self._settling = settling
-        self._requests: Requests | None = None
+        self._requests: StoredResults | None = None
         self._pause = pause
         self._plane = progress.plane
         self._core = progress.core
@@ -94,7 +94,7 @@ class Committer:
     def once(self, message: Message, names: tuple[str, ...]) -> Deduplicator:
         """Return the deduplicator for a message with a request ID."""
         if self._requests is None:
-            self._requests = Requests(self._progress, self._settling, self.begin)
+            self._requests = StoredResults(self._progress, self._settling, self.begin)
         return Request(self._requests, message, names)
 
     def _dots(self) -> Dots:
@@ -159,7 +159,7 @@ class Committer:
 
     async def _write(
         self, buffer: TurnBuffer, used: quota.StateUsage, marks: Sequence[Mark], until: float
-    ) -> tuple[Committed | None, Update | None]:
+    ) -> tuple[CommitResult | None, Update | None]:
         """Write the strong part and then the local part. Either may be empty."""
         progress, is_strong = self._progress, bool(buffer.strong or marks or buffer.rows)
         local = committed = update = None
@@ -216,7 +216,7 @@ class Committer:
 
     async def _commit_strong(
         self, buffer: TurnBuffer, local: LocalPart | None, marks: Sequence[Mark], until: float
-    ) -> Committed:
+    ) -> CommitResult:
         progress, plane = self._progress, self._plane
         holder, name = progress.holder, progress.core.name
         if holder.degraded or plane.context.cut_off():
@@ -269,7 +269,7 @@ class Committer:
     # --- the local part ---------------------------------------------------------------------------
 
     async def _apply_local(
-        self, buffer: TurnBuffer, local: LocalPart, committed: Committed | None, until: float
+        self, buffer: TurnBuffer, local: LocalPart, committed: CommitResult | None, until: float
     ) -> Update | None:
         """Apply the local part. Returns None if it was deferred, to be replayed from `~redo`."""
         progress, holder = self._progress, self._progress.holder
@@ -357,7 +357,7 @@ class Committer:
     def _fill_receipt(
         self,
         buffer: TurnBuffer,
-        committed: Committed | None,
+        committed: CommitResult | None,
         update: Update | None,
         replicas: tuple[str, ...],
     ) -> TurnReceipt:

@@ -56,7 +56,7 @@ class Deduplicator(Protocol):
         ...
 
 
-class Requests:
+class StoredResults:
     """The stored results of one activation."""
 
     __slots__ = ("_begin", "_kept", "_kept_bytes", "_progress", "_settling")
@@ -129,7 +129,7 @@ class Request:
 
     __slots__ = ("_id", "_kept_s", "_method", "_names", "_requests")
 
-    def __init__(self, requests: Requests, message: Message, names: Collection[str]) -> None:
+    def __init__(self, requests: StoredResults, message: Message, names: Collection[str]) -> None:
         options = message.options or {}
         self._requests = requests
         self._id = str(options["request_id"])

@@ -24,14 +24,14 @@ from quorate.consistency.events.event import (
 from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.port import EventReceipt
-from quorate.consistency.events.reader import Copies
+from quorate.consistency.events.reader import EventIdIndex
 from quorate.consistency.events.store_adapter import BasePort
-from quorate.consistency.events.strong import Appended
+from quorate.consistency.events.strong import NewEvent
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
 from quorate.hosts.agents.state.keys import STORE, base36
-from quorate.hosts.agents.state.options import Requested, asked
+from quorate.hosts.agents.state.options import WriteSpec, parse_write
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateReads
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
@@ -143,7 +143,7 @@ class AgentPort(BasePort):
     async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:
         """Store a snapshot of a rebuilt state. This is possible only within a turn."""
         buffer = await self._buffer_for(key, options)
-        receipt = buffer.put(key, codec.encode_value(value), Requested("eventual"))
+        receipt = buffer.put(key, codec.encode_value(value), WriteSpec("eventual"))
         return EventReceipt(True, self._plane.me, lambda: receipt.token)
 
     async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
@@ -157,7 +157,7 @@ class AgentPort(BasePort):
     async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
         buffer = await self._buffer_for(key, options)
         state = self._reads.state_of(key, "g_set")
-        buffer.operate(key, "g_set", "add", [element], state, Requested("crdt"))
+        buffer.operate(key, "g_set", "add", [element], state, WriteSpec("crdt"))
 
     async def _buffer_for(self, key: str, options: dict[str, Any]) -> TurnBuffer:
         """Return the turn's buffer once this host has the owners' state of `key`.
@@ -179,7 +179,7 @@ class ActivationStrand:
     """
 
     def __init__(
-        self, progress: Progress, port: AgentPort, keys: AgentKeys, copies: Copies
+        self, progress: Progress, port: AgentPort, keys: AgentKeys, copies: EventIdIndex
     ) -> None:
         self._copies = copies
         self._progress = progress
@@ -196,7 +196,7 @@ class ActivationStrand:
     async def append(self, event: Event, options: dict[str, Any], port: Any) -> Written:
         """Append an event in the current turn, assigning its strand, number and stamp."""
         buffer = self._port.turns.writing(self._keys.log)
-        wanted = asked(
+        wanted = parse_write(
             {name: value for name, value in options.items() if value is not None},
             "eventual",
             f"log {self._keys.log!r:.60}",
@@ -295,7 +295,7 @@ class StrongRecords:
         known = self._value(self._keys.strong_id(event_id))
         return self.get(known) if isinstance(known, int) else None
 
-    async def append(self, event: Event, expected: int | None, timeout: float | None) -> Appended:
+    async def append(self, event: Event, expected: int | None, timeout: float | None) -> NewEvent:
         """Append an event in the current turn. Its index is in the turn's receipt.
 
         Raises `VersionConflict`.
@@ -304,7 +304,7 @@ class StrongRecords:
         await self._port.cover("local", None, timeout)
         found = None if event.event_id is None else self.find(event.event_id)
         if found is not None:
-            return Appended(found, 0, 0, True)
+            return NewEvent(found, 0, 0, True)
         number, stamp = self._head()
         if expected is not None and expected != number:
             text = f"log {self._keys.log!r} is at version {number}, not {expected}"
@@ -312,7 +312,7 @@ class StrongRecords:
         made = event._replace(
             strand=STRONG, number=number + 1, stamp=self._port.stamp(max(stamp, event.stamp))
         )
-        strong = Requested("strong")
+        strong = WriteSpec("strong")
         key = self._keys.event(STRONG, made.number)
         buffer.put(key, codec.encode_value(to_row(made)), strong)
         if made.event_id is not None:
@@ -321,7 +321,7 @@ class StrongRecords:
         head = codec.encode_value([made.number, made.stamp])
         buffer.put(self._keys.head, head, strong)
         self.batches += 1
-        return Appended(made, 0, 0, False)
+        return NewEvent(made, 0, 0, False)
 
     async def close(self) -> None:
         return None
@@ -359,7 +359,7 @@ class AgentLogs:
             parts = LogParts(port, name)
             parts.keys = keys
             parts.strong = cast(Any, StrongRecords(progress, port, keys))
-            parts.copies = Copies(port, keys, parts.strong)
+            parts.copies = EventIdIndex(port, keys, parts.strong)
             parts.own = cast(Any, ActivationStrand(progress, port, keys, parts.copies))
             found = self._parts[name] = (parts, port)
         parts, port = found

@@ -9,7 +9,7 @@ from quorate.consistency.events.event import STRONG
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.event_logs import AgentKeys
-from quorate.hosts.agents.state.options import Requested
+from quorate.hosts.agents.state.options import WriteSpec
 from quorate.hosts.agents.state.quota import check_usage
 from quorate.hosts.model.turn import current_turn
 
@@ -27,4 +27,4 @@ def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:
     """In a turn: delete events of a strong log. Its readers must not ask for them again."""
     buffer, keys = state._writing(log), AgentKeys(log, state._keys.prefix)
     for number in numbers:
-        buffer.put(keys.event(STRONG, number), None, Requested("strong"))
+        buffer.put(keys.event(STRONG, number), None, WriteSpec("strong"))

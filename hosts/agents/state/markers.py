@@ -69,7 +69,7 @@ class Put(NamedTuple):
     value: bytes | None
 
 
-class Joined(NamedTuple):
+class EncodedDelta(NamedTuple):
     """A CRDT delta as plain values. Merging it is idempotent."""
 
     key: str
@@ -84,7 +84,7 @@ class Redo(NamedTuple):
     host: str
     """Where the turn ran."""
     puts: list[Put]
-    deltas: list[Joined]
+    deltas: list[EncodedDelta]
     floors: Sequence[int] = ()
     """For each put, the stamp of the key's strong record after the turn. Earlier command versions
     have none.
@@ -116,7 +116,7 @@ def decode_redo(data: bytes | None, what: str) -> list[Redo]:
                 TurnMark(*mark),
                 host,
                 [Put(*put) for put in puts],
-                [Joined(*delta) for delta in deltas],
+                [EncodedDelta(*delta) for delta in deltas],
                 *floors,
             )
             for mark, host, puts, deltas, *floors in rows

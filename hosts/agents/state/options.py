@@ -47,7 +47,7 @@ class ReadOptions(TypedDict, total=False):
     timeout: float | None
 
 
-class Requested(NamedTuple):
+class WriteSpec(NamedTuple):
     """The validated options of one write."""
 
     level: UpdateLevel
@@ -56,11 +56,11 @@ class Requested(NamedTuple):
     session: Session | None = None
 
 
-PLAIN: Final[dict[str, Requested]] = {level: Requested(level) for level in levels.UPDATE_LEVELS}
+PLAIN: Final[dict[str, WriteSpec]] = {level: WriteSpec(level) for level in levels.UPDATE_LEVELS}
 """The options of a write that specifies only its level."""
 
 
-def asked(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -> Requested:
+def parse_write(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -> WriteSpec:
     """Validate the options of a write. `own` is the default level. Raises `UsageError`."""
     if crdt and own != "session":
         own = "crdt"
@@ -87,7 +87,7 @@ def asked(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -> Req
         raise UsageError(
             f"{what}: wait_for= and session= need a durable write: remove durable=False"
         )
-    return Requested(level, durable, wait_for, session)
+    return WriteSpec(level, durable, wait_for, session)
 
 
 def read_level(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -> ReadLevel:

@@ -24,7 +24,7 @@ from quorate.hosts.agents.state.markers import (
     decode_redo,
     first_dot,
 )
-from quorate.hosts.model.activation_protocol import Holder
+from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 __all__ = ["Bindings", "Fetch", "Mark", "Progress", "Write"]
 
@@ -85,7 +85,7 @@ class Progress:
 
     def __init__(
         self,
-        holder: Holder,
+        holder: ActivationProtocol,
         keys: Keys,
         core: Keyspace,
         bindings: Bindings,

@@ -14,7 +14,7 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from quorate.consistency.merkle.ports import Absorbed
+from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.context import StoreContext
@@ -39,7 +39,7 @@ SYNC_AGAIN_S: Final = 1.0
 _MARK: Final = "/" + TURN
 
 
-class Gathered(NamedTuple):
+class RecoveryResult(NamedTuple):
     """The result of asking the members."""
 
     states: int
@@ -97,7 +97,7 @@ class Recovery:
             self._counts["incomplete"] += 1
             self._report(progress, progress.last[0], progress.mark, 0, gathered.missing)
 
-    async def gather(self, scope: str, until: float) -> Gathered:
+    async def gather(self, scope: str, until: float) -> RecoveryResult:
         """Merge the reachable members' updates of a scope that this host lacks."""
         context, plane = self._context, self._shared.request_handler.plane
         until = min(until, plane.clock.monotonic() + BARRIER_S)
@@ -118,18 +118,18 @@ class Recovery:
                     missing.append(peer)
                 self._compare_with(plane, peer)
         self._counts["joined_keys"] += states
-        return Gathered(states, tuple(missing))
+        return RecoveryResult(states, tuple(missing))
 
     async def _join(self, plane: StoreContext, rows: list[Any]) -> str | None:
         """Merge rows and wait for the disk. Returns the reason if they were rejected."""
         done = plane.future()
 
-        def absorbed(outcome: Absorbed) -> None:
+        def absorbed(outcome: AbsorbResult) -> None:
             if not done.done():
                 done.set_result(outcome)
 
         plane.replica.absorb([[STORE, key, wire] for key, wire in rows], absorbed)
-        outcome: Absorbed = await done
+        outcome: AbsorbResult = await done
         return outcome[3]
 
     def _compare_with(self, plane: StoreContext, peer: str) -> None:

@@ -15,7 +15,7 @@ from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.reports import RecoveryReport
 from quorate.hosts.agents.state.shared import SharedState
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.activation_protocol import Holder
+from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
@@ -41,7 +41,7 @@ class AgentStates:
 
     async def open(
         self,
-        holder: Holder,
+        holder: ActivationProtocol,
         *,
         keep_state: bool,
         consistency: str,

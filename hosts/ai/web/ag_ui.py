@@ -14,9 +14,9 @@ from pydantic_ai.ui.ag_ui import AGUIAdapter, AGUIEventStream
 from quorate.core.errors import UsageError
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.protocol import (
+    ChatPost,
     Decision,
     Json,
-    Posted,
     Protocol,
     check_count,
     content_of,
@@ -39,7 +39,7 @@ class AgUi(Protocol):
     chat_id_field = "threadId"
     id_fields = ("message_id", "parent_message_id", "entity_id")
 
-    def __init__(self, chat_id: str, answer_id: str, posted: Posted | None, version: int) -> None:
+    def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
         self._events = self.stream = (
             AGUIEventStream[Any, Any](thread_id=chat_id, run_id=answer_id)
             if posted is None
@@ -47,14 +47,14 @@ class AgUi(Protocol):
         )
 
     @staticmethod
-    def parse(body: Any) -> Posted:
+    def parse(body: Any) -> ChatPost:
         messages, index = newest_question(body)
         ignored: Json = {"tools": [], "context": [], "state": None, "forwardedProps": None}
         text = json.dumps(body | ignored, separators=(",\n", ":"))
         check_count(text.count("\n"), "JSON values")  # strings have their line breaks escaped
         given = AGUIAdapter.build_run_input(text.encode())
         question = [one for one in given.messages if one.role == "user"][-1]
-        return Posted(
+        return ChatPost(
             question.id,
             content_of(AGUIAdapter.load_messages([question])),
             is_last=index == len(messages) - 1,

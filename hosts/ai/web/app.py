@@ -45,8 +45,8 @@ from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.values import Question
-from quorate.hosts.ai.web.protocol import Content, Decision, Json, Posted, Protocol, field_of
-from quorate.hosts.ai.web.response import END, AnswerResponse, Mark, digest, hash_of, public_text
+from quorate.hosts.ai.web.protocol import ChatPost, Content, Decision, Json, Protocol, field_of
+from quorate.hosts.ai.web.response import END, AnswerResponse, SseId, digest, hash_of, public_text
 from quorate.hosts.ai.web.writer import Writer
 
 BODY_BYTES_MAX: Final = 16 << 20
@@ -169,7 +169,7 @@ class ChatApp:
             raise UsageError(f"the request body must be a JSON object: {error}") from error
         raise LimitExceeded(f"the request body exceeds {BODY_VALUES_MAX} JSON values")
 
-    def _parse(self, body: Json) -> Posted:
+    def _parse(self, body: Json) -> ChatPost:
         try:
             return self._protocol.parse(body)
         except ValidationError as error:  # its text would quote the input for every error
@@ -200,7 +200,7 @@ class ChatApp:
                 return run
         raise NotFound("this conversation has no such answer")
 
-    async def _ask(self, request: Request, chat: Chat, posted: Posted) -> Run[Any]:
+    async def _ask(self, request: Request, chat: Chat, posted: ChatPost) -> Run[Any]:
         if posted.message_id.startswith(PENDING):
             if posted.regenerate:
                 raise Refused("a reloaded question cannot be asked again: send a new message")
@@ -224,9 +224,9 @@ class ChatApp:
         answer = chat.say(text, **more)
         return await runs.start(answer, request_id=f"{name}-{attempt}", retry=ATTEMPTS_MAX)
 
-    async def _decide(self, chat: Chat, decisions: list[Decision]) -> list[Mark]:
+    async def _decide(self, chat: Chat, decisions: list[Decision]) -> list[SseId]:
         """Pass on the first decision on each call that still waits."""
-        marks = [Mark.parse(decision.approval_id) for decision in decisions]
+        marks = [SseId.parse(decision.approval_id) for decision in decisions]
         asks = await chat.approvals() if await _pending(chat) is not None else []
         waiting = {(ask.run, hash_of(ask)): ask for ask in asks}
         for mark, decision in zip(marks, decisions, strict=True):
@@ -241,9 +241,9 @@ class ChatApp:
     # --- responses --------------------------------------------------------------------------------
 
     async def _continue(
-        self, chat: Chat, chat_id: str, last: str, posted: Posted | None
+        self, chat: Chat, chat_id: str, last: str, posted: ChatPost | None
     ) -> Response:
-        mark = Mark.parse(last)
+        mark = SseId.parse(last)
         if mark.detail == END:
             return Response(status_code=204)
         if not mark.detail.isdecimal():
@@ -256,7 +256,7 @@ class ChatApp:
         chat: Chat,
         chat_id: str,
         run: Run[Any],
-        posted: Posted | None,
+        posted: ChatPost | None,
         start: int = 0,
         skip: int = 0,
     ) -> Response:
@@ -278,7 +278,7 @@ class ChatApp:
             media_type="text/event-stream",
         )
 
-    async def _before_answer(self, chat: Chat, run: str, posted: Posted) -> list[Json]:
+    async def _before_answer(self, chat: Chat, run: str, posted: ChatPost) -> list[Json]:
         """Return the messages above an answer, also if the request left the earlier ones out."""
         if sum(one["role"] == "user" for one in posted.shown) > 1:
             return posted.shown

@@ -33,7 +33,7 @@ class Decision(NamedTuple):
 
 
 @dataclass
-class Posted:
+class ChatPost:
     """The parts of a request body that the server uses."""
 
     message_id: str
@@ -101,12 +101,12 @@ class Protocol(ABC):
     stream: UIEventStream[Any, Any, Any, Any]
 
     @abstractmethod
-    def __init__(self, chat_id: str, answer_id: str, posted: Posted | None, version: int) -> None:
+    def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
         """Prepare to write the answer `answer_id`. `posted` is None for a GET request."""
 
     @staticmethod
     @abstractmethod
-    def parse(body: Any) -> Posted:
+    def parse(body: Any) -> ChatPost:
         """Read a request body. Raises `ValueError` if it is invalid."""
 
     @staticmethod

@@ -32,7 +32,7 @@ def digest(*values: object) -> str:
     return blake2b(data, digest_size=12).hexdigest()
 
 
-class Mark(NamedTuple):
+class SseId(NamedTuple):
     """A place in an answer, which the browser gets as an event ID or an approval ID."""
 
     run: str
@@ -128,11 +128,11 @@ class AnswerResponse:
             request = shown.get(ask.call_id)
             if request is None or not (request.truncated or request.args == ask.args):
                 return {}
-        return {str(Mark(self.run.id, cursor, hash_of(ask))): ask for ask in asks}
+        return {str(SseId(self.run.id, cursor, hash_of(ask))): ask for ask in asks}
 
     def _decided_id(self, cursor: int, call_id: str) -> str:
         """Return an approval ID that matches no waiting call."""
-        return str(Mark(self.run.id, cursor, digest(call_id)))
+        return str(SseId(self.run.id, cursor, digest(call_id)))
 
     async def _ending(self, end: events.End) -> list[str]:
         if end.reply is not None:
@@ -144,11 +144,11 @@ class AnswerResponse:
     def _numbered(self, frames: list[str]) -> str:
         first, self._count = self._count + 1, self._count + len(frames)
         return "".join(
-            f"id: {Mark(self.run.id, self.start, str(number))}\n{frame}"
+            f"id: {SseId(self.run.id, self.start, str(number))}\n{frame}"
             for number, frame in enumerate(frames, first)
             if number > self.skip
         )
 
     def _last(self, frames: list[str]) -> str:
         """Only the final frame gets an ID, because a pause may end otherwise when it is resumed."""
-        return "".join([*frames[:-1], f"id: {Mark(self.run.id, self.start, END)}\n{frames[-1]}"])
+        return "".join([*frames[:-1], f"id: {SseId(self.run.id, self.start, END)}\n{frames[-1]}"])

@@ -13,9 +13,9 @@ from pydantic_ai.ui.vercel_ai.request_types import FileUIPart, TextUIPart, UIMes
 from quorate.core.errors import UsageError
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.protocol import (
+    ChatPost,
     Decision,
     Json,
-    Posted,
     Protocol,
     check_count,
     content_of,
@@ -43,14 +43,14 @@ class Vercel(Protocol):
     chat_id_field = "id"
     id_fields = ("id",)
 
-    def __init__(self, chat_id: str, answer_id: str, posted: Posted | None, version: int) -> None:
+    def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
         self._version = version
         self.stream = VercelAIEventStream[Any, Any](
             sdk_version=cast(Any, version), server_message_id=answer_id
         )
 
     @staticmethod
-    def parse(body: Any) -> Posted:
+    def parse(body: Any) -> ChatPost:
         messages, index = newest_question(body)
         parts = field_of(messages[index], "parts", list)
         check_count(len(parts), "parts in its question")
@@ -59,7 +59,7 @@ class Vercel(Protocol):
         trigger = body.get("trigger", "submit-message")
         if trigger not in ("submit-message", "regenerate-message"):
             raise UsageError("the 'trigger' must be 'submit-message' or 'regenerate-message'")
-        return Posted(
+        return ChatPost(
             id_,
             content_of(VercelAIAdapter.load_messages([question])),
             is_last=index == len(messages) - 1,

@@ -14,7 +14,7 @@ from quorate.chaos.experiment.load import load
 from quorate.chaos.experiment.source import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.process.errors import LabError
-from quorate.chaos.report.recorded import Recorded, read_folder
+from quorate.chaos.report.recorded import RunData, read_folder
 from quorate.chaos.report.tables import reasons_of
 
 STRONG = 'write = "strong"\nrate = 5\nclients = 1'
@@ -32,11 +32,11 @@ def write(
     return file
 
 
-def run(file: Path) -> Recorded:
+def run(file: Path) -> RunData:
     return read_folder(run_virtual(load(file), folder=file.parent / "runs").folder)
 
 
-def latencies(record: Recorded, begin_s: float, end_s: float) -> list[float]:
+def latencies(record: RunData, begin_s: float, end_s: float) -> list[float]:
     """Return the durations of the acknowledged calls that started in a period."""
     calls = [call for call in record.calls if begin_s < call.start < end_s and not call.final]
     return [call.took_s or 0.0 for call in calls if call.outcome == "ok"]

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from html.parser import HTMLParser
 
 from quorate.chaos.report.faults import Fault, Pair
-from quorate.chaos.report.recorded import Call, Recorded, recorded
+from quorate.chaos.report.recorded import Call, RunData, recorded
 from quorate.consistency.check.history import Operation
 
 
@@ -44,7 +44,7 @@ def struck(name: str, phase: str, t: float, **fields: object) -> str:
     return json.dumps({"k": "fault", "name": name, "phase": phase, "t": t, **fields}) + "\n"
 
 
-def record(history: list[str], faults: list[str] | None = None, **run: object) -> Recorded:
+def record(history: list[str], faults: list[str] | None = None, **run: object) -> RunData:
     return recorded("by-hand", json.dumps(run) if run else "", history, faults or [])
 
 

@@ -38,7 +38,7 @@ def test_percentiles_are_values_that_were_measured() -> None:
     assert percentile([1.0, 2.0, 3.0, 4.0], 99) == 4.0
     assert percentile([float(n) for n in range(1, 101)], 95) == 95.0
     found = figures.spread([0.003, 0.001, 0.002])
-    assert found == figures.Spread(0.002, 0.003, 0.003, 3)
+    assert found == figures.Latency(0.002, 0.003, 0.003, 3)
     assert figures.spread([]) is None
 
 

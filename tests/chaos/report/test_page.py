@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.report import markup, tables
 from quorate.chaos.report.page import page, write_report
-from quorate.chaos.report.recorded import Recorded, recorded
+from quorate.chaos.report.recorded import RunData, recorded
 from tests.chaos.report.support import Node, event, parse, record, struck
 from tests.chaos.report.synthetic_runs import Cut, Run, Scene, make
 
@@ -21,7 +21,7 @@ RATE = 13.5 if os.environ.get("QUORATE_SOAK") else 3.0
 CHARTS = ("outages", "pace", "latency", "who", "links", "workers", "window")
 
 
-def read(run: Run) -> Recorded:
+def read(run: Run) -> RunData:
     return recorded("by-hand", *run.texts())
 
 

@@ -8,12 +8,12 @@ from typing import Any
 
 from quorate.chaos.virtual import learners
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.chaos.virtual.network import Weather
+from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.world import World
 
 
 def started(count: int, learner_count: int = 0) -> World:
-    world = World(0, 0, weather=Weather(delay_max_s=0.0006, spike_probability=0))
+    world = World(0, 0, weather=LinkProfile(delay_max_s=0.0006, spike_probability=0))
     peers = {f"h{number}": f"h{number}:1" for number in range(count)}
     world.machines = {name: world.add_machine(name, peers=peers) for name in peers}
     others = learners.configure(world, learner_count)

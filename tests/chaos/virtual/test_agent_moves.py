@@ -22,7 +22,7 @@ from quorate.chaos.virtual.agents.record import AgentCall
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
-from quorate.chaos.virtual.network import Weather
+from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Report, Run
 from quorate.hosts.agents.migration.source import STEPS
@@ -146,7 +146,7 @@ def run_move(step: str, affected: str, strategy: str, seed: int = 0) -> Report:
         subjects=("agents",),
         troubles=(),
         seconds=3.0,
-        weather=Weather(delay_min_s=0.0003, delay_max_s=0.003),
+        weather=LinkProfile(delay_min_s=0.0003, delay_max_s=0.003),
         more=more,
     )
     run = Run(options, [Move])

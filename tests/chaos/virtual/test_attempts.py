@@ -7,7 +7,7 @@ import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.attempts.configuration import ATTEMPTS, draw_options
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 
 MUTANTS = virtual_mutants("attempts")
 
@@ -30,7 +30,7 @@ FINDINGS = {
     ],
 )
 def test_work_ends_and_durations_hold(hosts, faults):
-    report = Task((ATTEMPTS,)).run(draw_options(1, seconds=4, hosts=hosts, faults=faults))
+    report = BatchOptions((ATTEMPTS,)).run(draw_options(1, seconds=4, hosts=hosts, faults=faults))
     assert report.verdict == "held", report.findings
     assert report.troubles.keys() == set(faults)
     assert report.counts["dead_letters"] and report.counts["durations_ended"] == 7
@@ -38,52 +38,52 @@ def test_work_ends_and_durations_hold(hosts, faults):
 
 def test_work_beside_poison_that_is_not_isolated_yet_does_not_run_alone():
     options = draw_options(22, seconds=2, hosts=1, faults=("poison", "restart_all"))
-    report = Task((ATTEMPTS,)).run(options)
+    report = BatchOptions((ATTEMPTS,)).run(options)
     assert report.verdict == "held", report.findings
 
 
 def test_poison_is_alone_again_after_the_short_attempts_beside_it():
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(2170))
     assert report.verdict == "held", report.findings
 
 
 @pytest.mark.parametrize("seed", [5001, 5022])
 def test_isolated_poison_waits_for_suspects_that_are_not_isolated(seed):
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(seed))
     assert report.verdict == "held", report.findings
 
 
 def test_no_message_is_claimed_after_a_shutdown_has_begun():
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(2285))
     assert report.verdict == "held", report.findings
 
 
 @pytest.mark.parametrize("seed", [3142, 3143])
 def test_nothing_is_planned_by_the_stale_time_of_a_restarted_host(seed):
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(seed))
     assert report.verdict == "held", report.findings
 
 
 def test_a_supervisor_keeps_its_backoff_when_its_commit_fails():
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(4036))
     assert report.verdict == "held", report.findings
 
 
 @pytest.mark.parametrize("seed", [6095, 6113])
 def test_stopping_all_hosts_at_once_costs_at_most_one_attempt(seed):
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(seed))
     assert report.verdict == "held", report.findings
 
 
 @pytest.mark.parametrize("seed", [2262, 2266])
 def test_a_start_that_a_wrong_clock_prevents_does_not_count(seed):
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(seed))
     assert report.verdict == "held", report.findings
 
@@ -91,13 +91,13 @@ def test_a_start_that_a_wrong_clock_prevents_does_not_count(seed):
 @pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make soak runs it")
 @pytest.mark.parametrize("seed", range(100))
 def test_a_seed_holds(seed):
-    task = Task((ATTEMPTS,))
+    task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(seed))
     assert report.verdict == "held", report.findings
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)
 def test_the_injected_bug_is_detected(plant):
-    task = Task((ATTEMPTS,), plant=plant.name)
+    task = BatchOptions((ATTEMPTS,), plant=plant.name)
     findings = (str(task.run(task.options(seed)).findings) for seed in range(10))
     assert any(re.search(FINDINGS[plant.name], found) for found in findings)

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cleanup import Leftovers
+from quorate.chaos.virtual.cleanup import GeneratorTracker
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 
 cleaned: list[str] = []
@@ -83,8 +83,10 @@ def test_the_generators_of_a_killed_host_end_with_the_simulation(pause_s):
 
 def test_injected_bug_generators_are_left_suspended(monkeypatch):
     later = []
-    close = Leftovers.close
-    monkeypatch.setattr(Leftovers, "close", lambda self, tasks: later.append((self, list(tasks))))
+    close = GeneratorTracker.close
+    monkeypatch.setattr(
+        GeneratorTracker, "close", lambda self, tasks: later.append((self, list(tasks)))
+    )
     run(killed_while_reading(0))
     assert all(generator.ag_frame is not None for generator in kept[1:])
     close(*later[0])

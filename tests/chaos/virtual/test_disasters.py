@@ -6,10 +6,10 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.disasters.ledger import Ledger, Write
 from quorate.chaos.virtual.disasters.subject import DISASTERS
 from quorate.chaos.virtual.mixed.configuration import draw_configuration
-from quorate.chaos.virtual.nemesis import Trouble
+from quorate.chaos.virtual.nemesis import FaultSpec
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.rollbacks import ROLLBACKS
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.errors import UsageError
 
 MUTANTS = virtual_mutants("disasters")
@@ -20,13 +20,13 @@ def run(disaster, hosts, *, seed=1, learners=0, history=(), plant=None):
     options = Options(
         seed,
         ("disasters",),
-        (Trouble(1.5, disaster, seed),),
+        (FaultSpec(1.5, disaster, seed),),
         seconds=2.5,
         hosts=hosts,
         learners=learners,
         more={"history": history},
     )
-    return Task(("disasters",), plant=plant).run(options)
+    return BatchOptions(("disasters",), plant=plant).run(options)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_an_injected_bug_is_found(plant, monkeypatch):
 
 
 def test_default_seeds_meet_every_disaster_and_rollback():
-    plans = [Task(("mixed",)).options(seed) for seed in range(300)]
+    plans = [BatchOptions(("mixed",)).options(seed) for seed in range(300)]
     assert {trouble.kind for plan in plans for trouble in plan.troubles} >= {*DISASTERS, *ROLLBACKS}
     drawn = [plan for plan in plans if "disasters" in plan.subjects]
     assert 25 < len(drawn) < 70

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from quorate.chaos.virtual.network import Network, Weather
+from quorate.chaos.virtual.network import LinkProfile, Network
 from quorate.chaos.virtual.storage.disk_model import DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.chaos.virtual.time import EventQueue, Incarnation
@@ -27,7 +27,7 @@ class Receiver:
         return
 
 
-def transfer_s(weather: Weather, bytes_per_s: float | None) -> float:
+def transfer_s(weather: LinkProfile, bytes_per_s: float | None) -> float:
     """Return how long ten messages of 50 KB take."""
     queue = EventQueue()
     network = Network(queue, random.Random(0), Transcript(lambda: queue.now, None), weather)
@@ -45,13 +45,13 @@ def transfer_s(weather: Weather, bytes_per_s: float | None) -> float:
 
 
 def test_bandwidth_limits_a_transfer() -> None:
-    assert transfer_s(Weather(), 100_000) == pytest.approx(5, rel=0.05)
-    assert transfer_s(Weather(), None) < 0.5
+    assert transfer_s(LinkProfile(), 100_000) == pytest.approx(5, rel=0.05)
+    assert transfer_s(LinkProfile(), None) < 0.5
 
 
 def test_a_large_window_fills_a_long_link() -> None:
-    assert transfer_s(Weather(0.075, 0.075), None) > 2
-    wide = Weather(0.075, 0.075, socket_bytes_max=1 << 20, limits=WireLimits())
+    assert transfer_s(LinkProfile(0.075, 0.075), None) > 2
+    wide = LinkProfile(0.075, 0.075, socket_bytes_max=1 << 20, limits=WireLimits())
     assert transfer_s(wide, None) < 0.2
 
 

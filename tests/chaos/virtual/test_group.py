@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 
 SEEDS = 1000 if os.environ.get("QUORATE_SOAK") else 10
-TASK = Task(("group",))
+TASK = BatchOptions(("group",))
 """With all faults, including lost disks and membership changes."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from quorate.chaos.virtual.group.history import History, Op
-from quorate.chaos.virtual.group.invariants import MESSAGES_PER_S_MAX, Watch
+from quorate.chaos.virtual.group.invariants import MESSAGES_PER_S_MAX, RaftInvariants
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.raft.journal import Journal
@@ -33,8 +33,8 @@ def journal(terms: list[int], *, term: int, vote: str | None = None) -> Journal:
     return cast("Journal", PaperJournal(terms, term=term, vote=vote))
 
 
-def watch(history: History | None = None) -> Watch:
-    return Watch(history or History(), Transcript(lambda: 0.0))
+def watch(history: History | None = None) -> RaftInvariants:
+    return RaftInvariants(history or History(), Transcript(lambda: 0.0))
 
 
 def ack(match: int, term: int) -> dict[str, Any]:

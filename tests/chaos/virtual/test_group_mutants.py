@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 
 MUTANTS = virtual_mutants("group")
 
@@ -45,7 +45,7 @@ def test_there_is_a_known_seed_for_every_mutant() -> None:
 @pytest.mark.parametrize("name", list(KNOWN))
 def test_the_mutant_is_found(name: str) -> None:
     seed, text = KNOWN[name]
-    task = Task(("group",), plant=name)
+    task = BatchOptions(("group",), plant=name)
     told: list[str] = []
     for candidate in range(seed, seed + SEEDS_MAX):
         report = task.run(task.options(candidate))

@@ -11,13 +11,13 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.liveness.checker import Call, Checker
 from quorate.chaos.virtual.liveness.configuration import Conditions, draw_options
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.errors import UsageError
 from quorate.core.group.lease_keeper import LeaseKeeper
-from quorate.core.group.rpc import KEEPALIVE, Requests
+from quorate.core.group.rpc import KEEPALIVE, PeerRpc
 from quorate.core.wire.relay import Relay
 
-TASK = Task(("liveness",))
+TASK = BatchOptions(("liveness",))
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
 FOLLOWER_FAULTS = ("broken_link", "one_way_cut", "hung_disk")
 FINDINGS = {
@@ -89,7 +89,7 @@ def test_only_the_agent_of_a_faulty_host_may_restart() -> None:
 
 def test_two_hosts_are_refused() -> None:
     with pytest.raises(UsageError, match="at least 3 hosts"):
-        Task(("liveness",), hosts=2).options(0)
+        BatchOptions(("liveness",), hosts=2).options(0)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -103,7 +103,7 @@ def test_a_faulty_follower_harms_no_healthy_host(fault: str, seed: int) -> None:
 
 @pytest.mark.parametrize("mutant", virtual_mutants("liveness"), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_found(mutant: Mutant) -> None:
-    task = Task(("liveness",), plant=mutant.name, hosts=3)
+    task = BatchOptions(("liveness",), plant=mutant.name, hosts=3)
     findings = (text for seed in range(5) for text in task.run(task.options(seed)).findings)
     assert any(FINDINGS[mutant.name] in text for text in findings)
 
@@ -139,7 +139,7 @@ def test_the_checker_sees_an_agent_fail_over() -> None:
 def test_only_hedging_keeps_agents_in_place_while_renewals_are_stuck(
     is_hedged: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    ask, asked_at = Requests.ask, []
+    ask, asked_at = PeerRpc.ask, []
 
     async def ask_late(self, peer, method, args, timeout_s):
         if method == KEEPALIVE and peer != self.host_id:
@@ -149,7 +149,7 @@ def test_only_hedging_keeps_agents_in_place_while_renewals_are_stuck(
                 await asyncio.sleep(asked_at[0] + 5.2 - now)
         return await ask(self, peer, method, args, timeout_s)
 
-    monkeypatch.setattr(Requests, "ask", ask_late)
+    monkeypatch.setattr(PeerRpc, "ask", ask_late)
     if not is_hedged:
         monkeypatch.setattr(LeaseKeeper, "_on_hedge", lambda self, peer, args, reply: reply(None))
     options = draw_options(0, seconds=5, faults=["broken_link"], hosts=5, leader_is_faulty=False)

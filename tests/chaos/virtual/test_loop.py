@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from quorate.chaos.virtual.loop import IncarnationLoop
-from quorate.chaos.virtual.time import EventQueue, Hardware, Incarnation, Process
+from quorate.chaos.virtual.time import EventQueue, Incarnation, MachineClock, Process
 
 pytestmark = pytest.mark.quick
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.quick
 def warned(scenario: Callable[[IncarnationLoop, Incarnation, EventQueue], object]) -> list[str]:
     """Python's warnings about the coroutines that a scenario leaves on its own loop."""
     queue = EventQueue()
-    incarnation = Process(queue, Hardware(queue, skew_s=0, rate=1), clock_offset_s=0)
+    incarnation = Process(queue, MachineClock(queue, skew_s=0, rate=1), clock_offset_s=0)
     loop = IncarnationLoop(incarnation, lambda text: None)
     with warnings.catch_warnings(record=True) as said:
         warnings.simplefilter("always")

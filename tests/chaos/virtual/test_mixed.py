@@ -10,7 +10,7 @@ from quorate.chaos.cli.main import main
 from quorate.chaos.virtual import coverage
 from quorate.chaos.virtual.mixed.configuration import ALONE, FEATURES, draw_configuration
 from quorate.chaos.virtual.run import Run
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 
 
 def command(capsys, *words):
@@ -40,7 +40,7 @@ def test_overriding_the_features_leaves_the_rest_of_the_draw():
 
 @pytest.mark.parametrize("hosts", [1, 2, 3])
 def test_all_features_hold_together(hosts):
-    task = Task(("mixed",), seconds=2.0, hosts=hosts, features=tuple(FEATURES))
+    task = BatchOptions(("mixed",), seconds=2.0, hosts=hosts, features=tuple(FEATURES))
     report = task.run(task.options(hosts))
     assert (report.verdict, report.findings) == ("held", [])
     assert {"writes", "acked_updates", "runs", "published", "takes"} <= report.counts.keys()
@@ -48,7 +48,7 @@ def test_all_features_hold_together(hosts):
 
 def test_learners_join_as_learners():
     seed = next(n for n in range(100) if draw_configuration(n, hosts=3).learners == 2)
-    options = Task(("mixed",), seconds=0.5, hosts=3, only=()).options(seed)
+    options = BatchOptions(("mixed",), seconds=0.5, hosts=3, only=()).options(seed)
     run = Run(options, [])
     run.run()
     members = run.world.machines["a"].host.configuration.members

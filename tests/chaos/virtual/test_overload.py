@@ -11,10 +11,10 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.overload.checker import Call, Checker
 from quorate.chaos.virtual.overload.configuration import PAIRS, Scenario, draw_options
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.errors import OutcomeUnknown, Overloaded, Timeout
 
-TASK = Task(("overload",))
+TASK = BatchOptions(("overload",))
 SCENARIO = Scenario("agent", "constant turns", 0.1, 0, 1, None, poisson=False, load=2, burst_s=9)
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
 
@@ -160,7 +160,7 @@ def test_a_burst_meets_the_targets(work: str, bottleneck: str, seed: int) -> Non
 
 @pytest.mark.parametrize("mutant", virtual_mutants("overload"), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_found(mutant: Mutant) -> None:
-    task = Task(("overload",), plant=mutant.name, hosts=1)
+    task = BatchOptions(("overload",), plant=mutant.name, hosts=1)
     findings = (text for seed in range(3) for text in task.run(task.options(seed)).findings)
     assert any("the goodput was" in text for text in findings)
 

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from quorate.chaos.virtual.mixed.configuration import draw_configuration
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.chaos.virtual.stores.partitions import LONG_S, PARTITIONS
 
 SHORT_SEED = 0
@@ -15,14 +15,14 @@ LONG_SEED = 8
 
 
 def run(seed, plant=None):
-    task = Task((PARTITIONS,), plant=plant)
+    task = BatchOptions((PARTITIONS,), plant=plant)
     return task.run(task.options(seed))
 
 
 def test_default_batches_draw_long_partitions_and_long_quiet_times():
     seeds = [seed for seed in range(300) if PARTITIONS in draw_configuration(seed).features]
-    assert any(Task(("mixed",)).options(seed).seconds > LONG_S for seed in seeds)
-    assert Task((PARTITIONS,)).options(LONG_SEED).seconds > 2 * LONG_S
+    assert any(BatchOptions(("mixed",)).options(seed).seconds > LONG_S for seed in seeds)
+    assert BatchOptions((PARTITIONS,)).options(LONG_SEED).seconds > 2 * LONG_S
 
 
 @pytest.mark.parametrize(

@@ -151,6 +151,6 @@ def test_an_untested_interpreter_is_refused_and_left_alone(monkeypatch):
     assert stdlib_patches._copy(time.time) is time.time
     with (
         pytest.raises(quorate.ConfigError, match="use CPython"),
-        stdlib_patches.Ambient(0, None).applied(),
+        stdlib_patches.StdlibPatches(0, None).applied(),
     ):
         pass

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.workloads.runs import OPEN, Deed, check_runs
+from quorate.chaos.workloads.runs import OPEN, StepStart, check_runs
 from quorate.consistency.check.verdict import Verdict
 from tests.chaos.workloads.written import Pen
 
-DEEDS = [Deed(7, int(key[0]), False, key) for key in ("0", "1 left", "1 right", "3")]
+DEEDS = [StepStart(7, int(key[0]), False, key) for key in ("0", "1 left", "1 right", "3")]
 UNDOS = [deed._replace(undoes=True, key=f"undo {deed.key}") for deed in DEEDS[::-1]]
 FAILS = {"fails": True, "answer": "AgentError"}
 NO_TRACE = {"deeds": [], "turns": 0, "answer": None}
@@ -19,7 +19,7 @@ NO_TRACE = {"deeds": [], "turns": 0, "answer": None}
 
 def verdict_of(
     *,
-    deeds: Sequence[Deed] = DEEDS,
+    deeds: Sequence[StepStart] = DEEDS,
     turns: int = 1,
     answer: object = 6,
     fails: bool = False,

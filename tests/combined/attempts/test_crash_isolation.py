@@ -4,16 +4,18 @@ import asyncio
 
 import pytest
 
-from quorate.core.group.crash_isolation import APART_FIRST_S, Suspects
+from quorate.core.group.crash_isolation import APART_FIRST_S, CrashIsolation
 
 
 @pytest.mark.parametrize("leaves_s", [0.01, 3.0, 100.0])
 async def test_a_suspect_enters_when_the_other_kind_has_left_or_its_time_is_over(
     monkeypatch, leaves_s
 ):
-    attempts, try_enter = [], Suspects.try_enter
-    monkeypatch.setattr(Suspects, "try_enter", lambda *args: attempts.append(1) or try_enter(*args))
-    loop, suspects = asyncio.get_running_loop(), Suspects()
+    attempts, try_enter = [], CrashIsolation.try_enter
+    monkeypatch.setattr(
+        CrashIsolation, "try_enter", lambda *args: attempts.append(1) or try_enter(*args)
+    )
+    loop, suspects = asyncio.get_running_loop(), CrashIsolation()
     began = loop.time()
     await suspects.enter("one", "job", 1)
     await suspects.enter("two", "job", 1)

@@ -17,7 +17,7 @@ from quorate.consistency.check.history import NEVER, History
 from quorate.consistency.check.kv import KeyValue
 from quorate.consistency.check.model import Compiled, Model
 from quorate.consistency.check.register import Register
-from quorate.consistency.check.values import Numbers
+from quorate.consistency.check.values import ValueInterner
 from quorate.consistency.check.wgl import search
 from tests.consistency.check.simulated_systems import (
     Plan,
@@ -168,7 +168,7 @@ def test_without_signs_the_search_shrinks_to_the_few_that_matter() -> None:
 
 
 def test_zones_need_unique_values() -> None:
-    numbers = Numbers()
+    numbers = ValueInterner()
     history = run(5, Plan(10, 2), registers(cas=False))
     writes = [op for op in history.operations if op.f == "write"][:2]
     zero = numbers.of(None)

@@ -4,7 +4,7 @@ import pytest
 
 from quorate.consistency.crdt import delta_chunks
 from quorate.consistency.crdt.base import BY_KIND
-from quorate.consistency.crdt.dot_store import Dotted
+from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.merkle.initiator import ExchangeConfig
 
 ACTOR, ELEMENTS, VISITS_MAX = 7, 10_000, 5_000
@@ -31,7 +31,7 @@ def most_visits(monkeypatch, kind, known):
     def version_of(_leaf, _payload):
         visits[-1] += 1
 
-    monkeypatch.setattr(Dotted, "version_of", version_of)
+    monkeypatch.setattr(DotStore, "version_of", version_of)
     while after is not None:
         visits.append(0)
         part, after = delta_chunks.portion(
@@ -58,6 +58,8 @@ def test_injected_bug_portions_bounded_by_bytes_only(monkeypatch):
 
 
 def test_injected_bug_known_elements_are_examined(monkeypatch):
-    alive = delta_chunks._Cut._alive
-    monkeypatch.setattr(delta_chunks._Cut, "_alive", lambda cut, *args, skip=(): alive(cut, *args))
+    alive = delta_chunks._ChunkBuilder._alive
+    monkeypatch.setattr(
+        delta_chunks._ChunkBuilder, "_alive", lambda cut, *args, skip=(): alive(cut, *args)
+    )
     assert most_visits(monkeypatch, "sequence", known=ELEMENTS - 10) > VISITS_MAX

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.consistency.events import local_writer
 from quorate.consistency.events.event import STRONG
-from quorate.consistency.events.reader import Copies, RecentIds
+from quorate.consistency.events.reader import EventIdIndex, RecentIds
 from quorate.core.errors import OutcomeUnknown, StorageFull, UsageError
 from tests.async_tests import run_test
 from tests.consistency.events.support import LogHosts, begin, run_with_logs, values
@@ -256,8 +256,8 @@ def retry_appends_again(patch: pytest.MonkeyPatch) -> None:
     async def find(*args: Any) -> None:
         return None
 
-    patch.setattr(Copies, "find", find)
-    patch.setattr(Copies, "is_first", counts_all)
+    patch.setattr(EventIdIndex, "find", find)
+    patch.setattr(EventIdIndex, "is_first", counts_all)
     patch.setattr(RecentIds, "admit", lambda self, event: True)
 
 
@@ -266,26 +266,26 @@ async def counts_all(*args: Any) -> bool:
 
 
 def copies_are_shown(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Copies, "is_first", counts_all)
+    patch.setattr(EventIdIndex, "is_first", counts_all)
     patch.setattr(RecentIds, "admit", lambda self, event: True)
 
 
 def number_used_before_it_is_written(patch: pytest.MonkeyPatch) -> None:
-    honest = local_writer.OwnStrand._numbered  # pyright: ignore[reportPrivateUsage]
+    honest = local_writer.LocalEventWriter._numbered  # pyright: ignore[reportPrivateUsage]
 
     def numbered(self: Any, event: Any) -> Any:
         made = honest(self, event)
         self._used(made)
         return made
 
-    patch.setattr(local_writer.OwnStrand, "_numbered", numbered)
+    patch.setattr(local_writer.LocalEventWriter, "_numbered", numbered)
 
 
 def doubt_forgotten(patch: pytest.MonkeyPatch) -> None:
     def forget(self: Any, made: Any, options: Any) -> None:
         return None
 
-    patch.setattr(local_writer.OwnStrand, "_doubt", forget)
+    patch.setattr(local_writer.LocalEventWriter, "_doubt", forget)
 
 
 def strand_of_the_actor_alone(patch: pytest.MonkeyPatch) -> None:
@@ -294,7 +294,7 @@ def strand_of_the_actor_alone(patch: pytest.MonkeyPatch) -> None:
     def go_on(self: Any, name: str) -> None:
         self.name = name
 
-    patch.setattr(local_writer.OwnStrand, "_go_on", go_on)
+    patch.setattr(local_writer.LocalEventWriter, "_go_on", go_on)
 
 
 MUTANTS = [

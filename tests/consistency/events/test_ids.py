@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate.consistency.events.event import Event, Keys, to_row
-from quorate.consistency.events.reader import Copies, RecentIds
+from quorate.consistency.events.reader import EventIdIndex, RecentIds
 from tests.consistency.events.support import values
 from tests.consistency.store.sides import isolate, pass_time, rejoin, running
 from tests.scenarios import run_scenario
@@ -94,7 +94,7 @@ def test_a_reader_that_ignores_the_index_is_caught(monkeypatch):
     async def always(*args):
         return True
 
-    monkeypatch.setattr(Copies, "is_first", always)
+    monkeypatch.setattr(EventIdIndex, "is_first", always)
     with pytest.raises(AssertionError):
         run_scenario(appended_apart(3, {}))
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig, Report
-from quorate.consistency.merkle.ports import Absorbed, BucketRows
+from quorate.consistency.merkle.ports import AbsorbResult, BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
 from quorate.consistency.ring.placement import bucket_of, partition_of, point
 from quorate.core import codec
@@ -70,7 +70,7 @@ class SmallReplica:
     def part(self, store: str, key: str, bytes_max: int, after: Any, seen: Any) -> Any:
         return None if self.export(store, key) is None else (self.export(store, key), None)
 
-    def absorb(self, entries: list[list[Any]], done: Callable[[Absorbed], None]) -> None:
+    def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         for _, _, wire in entries:
             if not isinstance(wire, list) or not (len(wire) == 4 or wire[0] == "gone"):
                 raise UsageError("a state that is none")
@@ -88,12 +88,12 @@ class SmallReplica:
 
         def synced() -> None:
             self.absorbing -= 1
-            done(Absorbed(changed, gone, dict(self.collected), failed))
+            done(AbsorbResult(changed, gone, dict(self.collected), failed))
 
         self._queue.after(SYNC_S, synced)
 
     def absorb_part(
-        self, entry: list[Any], size_bytes: int, done: Callable[[Absorbed], None]
+        self, entry: list[Any], size_bytes: int, done: Callable[[AbsorbResult], None]
     ) -> None:
         self.absorb([entry], done)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.merkle.chunks import GoneStep
+from quorate.consistency.merkle.chunks import CollectedStep
 from quorate.consistency.merkle.exchange import ExchangeConfig
 from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.transfer import SyncStep
@@ -315,7 +315,7 @@ def test_mutant_a_cut_that_is_forgotten_or_not_told_is_caught(
 ) -> None:
     assert stays_dead(Pair())
     with monkeypatch.context() as plant:
-        plant.setattr(GoneStep, "request", lambda step, whole: (None, None))
+        plant.setattr(CollectedStep, "request", lambda step, whole: (None, None))
         assert not stays_dead(Pair())
     with monkeypatch.context() as plant:
         plant.setattr(SmallReplica, "_is_dead", lambda *of: False)

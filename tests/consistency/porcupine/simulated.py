@@ -13,7 +13,7 @@ from quorate.chaos.virtual.group.history import Op
 from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Run
-from quorate.chaos.virtual.seeds import Task
+from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.chaos.virtual.world import World
 from quorate.consistency.check.history import Event
 
@@ -33,7 +33,7 @@ def recorded(seed: int, plant: str | None, seconds: float) -> list[Event]:
                 # let the run continue until the bug has an effect
                 self.watch.find = lambda text: None
 
-    task = Task(("group",), seconds, plant)
+    task = BatchOptions(("group",), seconds, plant)
     options = task.options(seed)
     with nullcontext() if plant is None else MUTANTS[plant].injected():
         Run(options, [Recorded]).run()

@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from quorate.bench.guard.count import Steps
+from quorate.bench.guard.count import WorkCounter
 from quorate.consistency.replica import collector
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from tests.consistency.replica.replica_tools import Place, ReplicaCluster, value_of
@@ -78,7 +78,7 @@ def steps_of_a_page(store: str, keys: int, others: int) -> int:
         pass
     for number in range(others):
         place.put(f"other/{number}", number, store)
-    with Steps() as steps:
+    with WorkCounter() as steps:
         page = place.replica.keys_under(store, "k/", "k/000003", 10)
     assert page == [f"k/{number:06}" for number in range(4, 14)]
     return steps.steps

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate import StaleReplica, bounded
-from quorate.consistency.store.forward import Forward
+from quorate.consistency.store.forward import StoreRpc
 from tests.consistency.store.sides import isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
@@ -51,7 +51,7 @@ def test_a_read_that_asks_no_other_owner_is_caught(monkeypatch):
     async def nothing(*args):
         return None
 
-    monkeypatch.setattr(Forward, "gather", nothing)
+    monkeypatch.setattr(StoreRpc, "gather", nothing)
     with pytest.raises(AssertionError):
         run_scenario(only_another_owner_has_the_write())
 

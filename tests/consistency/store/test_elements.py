@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.bench.guard.count import Steps
+from quorate.bench.guard.count import WorkCounter
 from quorate.consistency.crdt.sets import OrSet
 from quorate.consistency.crdt.values import alike
 from quorate.consistency.replica.states import CrdtState
@@ -41,7 +41,7 @@ def steps_to_ask(elements: int) -> int:
     for number in range(elements):
         crdt.operate("add", [number], 1, number + 1, 0)
     state = CrdtState(crdt, 1)
-    with Steps() as steps:
+    with WorkCounter() as steps:
         view = view_of(state, among=alike(7))
     assert view.value == codec.encode_value([7])
     return steps.steps

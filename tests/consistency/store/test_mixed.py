@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate import Siblings, UsageError, WrongType
 from quorate.consistency.store import shadowed_values, views
-from quorate.consistency.store.shadowed_values import HiddenValues
+from quorate.consistency.store.shadowed_values import ShadowedValues
 from tests.consistency.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
@@ -143,7 +143,7 @@ def test_a_strong_update_reports_the_value_it_hides_or_starts_from_it(size, repl
 
 
 def test_a_value_hidden_in_silence_is_caught(monkeypatch):
-    monkeypatch.setattr(HiddenValues, "report_ignored", lambda *args: None)
+    monkeypatch.setattr(ShadowedValues, "report_ignored", lambda *args: None)
     with pytest.raises(AssertionError):
         run_scenario(strong_update_over_eventual_value(1, 3))
 

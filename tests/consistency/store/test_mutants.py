@@ -11,7 +11,7 @@ import pytest
 
 from quorate import StaleReplica, bounded
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.forward import Forward
+from quorate.consistency.store.forward import StoreRpc
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.waits import DurableQueue
@@ -146,7 +146,7 @@ async def test_a_bound_that_goes_by_links_is_found(harness: StoreCluster) -> Non
             raise StaleReplica("nobody helps")
 
         level = bounded(versions=0)
-        with injected(Forward, "read", none):
+        with injected(StoreRpc, "read", none):
             with pytest.raises(StaleReplica):
                 await other.get("k", level=level, timeout=0.3)
 

@@ -9,7 +9,7 @@ from quorate.consistency.store.tokens import (
     KEY_BYTES,
     MAC_BYTES,
     Past,
-    TokenMint,
+    TokenSigner,
     key_of_secret,
 )
 from quorate.core import codec
@@ -20,17 +20,17 @@ PAST = Past({7: 12, 3: 5}, 99, 1 << 60)
 
 
 def test_a_token_gives_back_what_it_was_made_of() -> None:
-    mint = TokenMint("shop", KEY)
+    mint = TokenSigner("shop", KEY)
     token = mint.make(PAST)
     assert mint.read(token) == PAST
     assert mint.read(bytearray(token)) == PAST
     assert mint.make(Past({3: 5, 7: 12}, 99, 1 << 60)) == token, "equal pasts, equal bytes"
-    assert TokenMint("shop", KEY).read(token) == PAST, "on any host of the cluster"
+    assert TokenSigner("shop", KEY).read(token) == PAST, "on any host of the cluster"
     assert mint.read(mint.make(Past({}))) == Past({})
 
 
 def test_every_changed_byte_is_seen() -> None:
-    mint = TokenMint("shop", KEY)
+    mint = TokenSigner("shop", KEY)
     token = mint.make(PAST)
     for at in range(len(token)):
         for change in (1, 0x80):
@@ -41,7 +41,7 @@ def test_every_changed_byte_is_seen() -> None:
 
 
 def test_every_shortened_token_is_seen() -> None:
-    mint = TokenMint("shop", KEY)
+    mint = TokenSigner("shop", KEY)
     token = mint.make(PAST)
     for length in range(len(token)):
         with pytest.raises(ForgedToken):
@@ -51,7 +51,7 @@ def test_every_shortened_token_is_seen() -> None:
 
 
 def test_a_token_error_names_the_problem() -> None:
-    mint = TokenMint("shop", KEY)
+    mint = TokenSigner("shop", KEY)
     token = mint.make(PAST)
     for bad, text in (
         ("text", "is bytes, not str"),
@@ -59,15 +59,15 @@ def test_a_token_error_names_the_problem() -> None:
         (b"\x02" + token[1:], "version 2, this host reads version 1"),
         (token[:20], "truncated"),
         (bytes([1]) * 40_000, "32768 at most"),
-        (TokenMint("other", KEY).make(PAST), "from another cluster"),
-        (TokenMint("shop", key_of_secret("x")).make(PAST), "forged, damaged, or from another"),
+        (TokenSigner("other", KEY).make(PAST), "from another cluster"),
+        (TokenSigner("shop", key_of_secret("x")).make(PAST), "forged, damaged, or from another"),
     ):
         with pytest.raises(ForgedToken, match=text):
             mint.read(bad)
 
 
 def test_a_signed_but_malformed_token_is_refused() -> None:
-    mint = TokenMint("shop", KEY)
+    mint = TokenSigner("shop", KEY)
     head = mint.make(PAST)[:9]
     for body in ([], [1, 2], [1, 2, [3]], [1, 2, ["a", 1]], [-1, 2, []], [1.5, 2, []], {"a": 1}, 7):
         signed = head + codec.dumps(body)
@@ -78,7 +78,7 @@ def test_a_signed_but_malformed_token_is_refused() -> None:
 
 
 def test_a_token_is_bounded() -> None:
-    mint = TokenMint("shop", KEY)
+    mint = TokenSigner("shop", KEY)
     most = Past(dict.fromkeys(range(1 << 52, (1 << 52) + ACTORS_MAX), 1 << 60))
     assert mint.read(mint.make(most)) == most
     with pytest.raises(LimitExceeded, match="1025 actors, 1024 at most: start a new session"):

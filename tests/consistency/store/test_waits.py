@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.store.waits import NEVER, DurableQueue, HeldQueue, Notifier
+from quorate.consistency.store.waits import NEVER, DurableQueue, Notifier, ReplicationWaitQueue
 from quorate.core.errors import OutcomeUnknown, Stopped
 from quorate.core.group.deadlines import Deadlines
 
@@ -105,7 +105,7 @@ async def test_a_wait_past_its_deadline_has_an_unknown_outcome(
 async def test_other_hosts_disks_are_counted(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
-    queue = HeldQueue(future, deadlines)
+    queue = ReplicationWaitQueue(future, deadlines)
     holders = {1: 1, 2: 1, 3: 1}
 
     def waits(seq: int, hosts: int, seconds: float = 5) -> asyncio.Future[bool]:

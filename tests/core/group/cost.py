@@ -18,7 +18,7 @@ from quorate.core.clock import SystemClock, fresh_random
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.machine.machine import Machine
 from tests.core.machine.dict_store import DictStore
 
@@ -64,7 +64,7 @@ async def measure(kind: str) -> tuple[float, float, int]:
         clock=SystemClock(),
         scheduler=loop,  # type: ignore[arg-type]
         rng=fresh_random(),
-        own_loop=OwnLoop(loop, "the group"),
+        own_loop=LoopGuard(loop, "the group"),
     )
     driver.group = group
     group.bind(driver)

@@ -20,7 +20,7 @@ from quorate.core.group.kv import KV
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.leases import Leases
 from quorate.core.group.locks import Lock
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.registry import Registry
 from quorate.core.machine.machine import Machine
 from quorate.core.raft.reject_reasons import Refusal
@@ -57,7 +57,7 @@ class MiniHost:
             clock=self.clock,
             scheduler=loop,
             rng=random.Random(name),
-            own_loop=OwnLoop(loop, "the group"),
+            own_loop=LoopGuard(loop, "the group"),
         )
         self.group.bind(self)
         self.keeper = LeaseKeeper(self.group)

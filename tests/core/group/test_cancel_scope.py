@@ -9,7 +9,7 @@ import pytest
 
 from quorate.core.errors import LockLost
 from quorate.core.group.cancel_scope import CancelScope
-from quorate.core.group.lease_validity import LeaseHold, margin_s
+from quorate.core.group.lease_validity import LeaseValidity, margin_s
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)
@@ -86,7 +86,7 @@ async def test_a_body_that_swallows_the_cancellation_cannot_leave_as_if_nothing_
 
 def test_a_holder_stops_believing_before_the_group_may_let_others_in() -> None:
     for ttl_s in (1.0, 3.0, 10.0, 60.0):
-        hold = LeaseHold(1, ttl_s, confirmed_at=100.0)
+        hold = LeaseValidity(1, ttl_s, confirmed_at=100.0)
         fast_leader_expires = 100.0 + ttl_s / 1.04
         assert hold.valid_until < fast_leader_expires
         assert hold.due_at < hold.valid_until - 2 * hold.retry_s, "several tries fit"
@@ -98,7 +98,7 @@ def test_a_holder_stops_believing_before_the_group_may_let_others_in() -> None:
 
 
 def test_a_keepalive_counts_from_when_it_was_sent() -> None:
-    hold = LeaseHold(1, 9.0, confirmed_at=0.0)
+    hold = LeaseValidity(1, 9.0, confirmed_at=0.0)
     hold.on_sent(3.0)
     hold.on_confirmed(3.0)  # the answer came later, it does not matter when
     assert hold.valid_until == pytest.approx(12.0 - margin_s(9.0))

@@ -17,27 +17,27 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import failure_rules
-from quorate.core.group.failure_rules import ENDINGS, REFUSALS, Ending, Retry, Row
+from quorate.core.group.failure_rules import ENDINGS, REFUSALS, Failure, Resend, Rule
 from quorate.core.machine import results
 from quorate.core.raft.reject_reasons import FROM_FAIL_REASON, Refusal
 
-ENGINE_OUTCOMES: dict[str, Row | None] = {
+ENGINE_OUTCOMES: dict[str, Rule | None] = {
     "SUCCESS": None,
     "QUEUE_FULL": REFUSALS["QUEUE_FULL"],
     "MISSING_LEADER": REFUSALS["NO_LEADER"],
-    "DISCARDED": Row(
+    "DISCARDED": Rule(
         NotCommitted,
         True,
-        Retry.AT_ONCE,
+        Resend.AT_ONCE,
         "the command's log entry was overwritten by another leader",
     ),
     "NOT_LEADER": REFUSALS["NOT_LEADER"],
-    "LEADER_CHANGED": Row(
-        OutcomeUnknown, False, Retry.AT_ONCE, "the leader changed while the command was in flight"
+    "LEADER_CHANGED": Rule(
+        OutcomeUnknown, False, Resend.AT_ONCE, "the leader changed while the command was in flight"
     ),
     "REQUEST_DENIED": REFUSALS["DENIED"],
-    "UNKNOWN_OUTCOME": Row(
-        OutcomeUnknown, False, Retry.AT_ONCE, "the engine does not know the command's outcome"
+    "UNKNOWN_OUTCOME": Rule(
+        OutcomeUnknown, False, Resend.AT_ONCE, "the engine does not know the command's outcome"
     ),
 }
 """By PySyncObj FAIL_REASON name; None is success."""
@@ -74,8 +74,8 @@ def test_pysyncobj_failure_reasons_map_to_equivalent_refusals() -> None:
 
 
 def test_every_ending_on_this_host_has_an_error_that_says_whether_it_happened() -> None:
-    assert set(ENDINGS) == set(Ending)
-    for ending in Ending:
+    assert set(ENDINGS) == set(Failure)
+    for ending in Failure:
         error = failure_rules.ending_error(ending, leader="b", what="put 'k'", detail="why")
         assert isinstance(error, QuorateError) and "put 'k'" in str(error)
         sent = ending.name.endswith("_SENT")

@@ -18,7 +18,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group import rpc as requests
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.rpc import Requests
+from quorate.core.group.rpc import PeerRpc
 from tests.core.group.virtual import run_virtual
 
 pytestmark = pytest.mark.runner(run=run_virtual)
@@ -36,9 +36,9 @@ class Pair:
         self.hosts = {name: self.start(name) for name in "ab"}
         self.a, self.b = self.hosts["a"], self.hosts["b"]
 
-    def start(self, name: str, run_id: int = 0) -> Requests:
+    def start(self, name: str, run_id: int = 0) -> PeerRpc:
         """One incarnation of the host's process."""
-        return Requests(
+        return PeerRpc(
             host_id=name,
             send=self._sender(name),
             clock=self.clock,
@@ -191,7 +191,7 @@ def test_a_late_copy_of_a_question_is_not_carried_out_again() -> None:
     done: list[list[object]] = []
     queue = EventQueue()
     life = Incarnation(queue, clock_rate=1.0, clock_offset_s=0.0)
-    requests = Requests(
+    requests = PeerRpc(
         host_id="a",
         send=lambda peer, message: True,
         clock=life,

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from quorate.bench.guard.count import Steps
-from quorate.core.prefix_index import Prefixes
+from quorate.bench.guard.count import WorkCounter
+from quorate.core.prefix_index import PrefixIndex
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
@@ -16,9 +16,9 @@ pytestmark = pytest.mark.runner(run=run_virtual)
 
 
 async def steps_of_a_put(host: MiniHost) -> int:
-    with Steps():
+    with WorkCounter():
         await host.kv.put("other", 0)  # Python 3.13 counts from the second time on
-    with Steps() as steps:
+    with WorkCounter() as steps:
         await host.kv.put("other", 1)
     return steps.steps
 
@@ -71,11 +71,11 @@ def test_a_put_pays_for_nobody_who_waits_for_something_else(crowd: Any) -> None:
 def test_looking_at_each_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Injected bug: every subscription is compared with every event."""
 
-    def of(self: Prefixes[Any], key: str) -> list[Any]:
+    def of(self: PrefixIndex[Any], key: str) -> list[Any]:
         found = self._by_prefix  # pyright: ignore[reportPrivateUsage]
         return [one for prefix, some in found.items() if key.startswith(prefix) for one in some]
 
-    monkeypatch.setattr(Prefixes, "of", of)
+    monkeypatch.setattr(PrefixIndex, "of", of)
     assert cost_beside(beside_watches, 200) > 1.1 * cost_beside(beside_watches, 2)
 
 

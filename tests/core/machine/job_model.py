@@ -9,12 +9,12 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.machine.jobs import job_commands as jc
-from quorate.core.machine.jobs.job_rows import RESULTS, JobRow, Rules
+from quorate.core.machine.jobs.job_rows import RESULTS, JobRow, QueueRules
 
 
 class ModelQueue:
     def __init__(self) -> None:
-        self.rules = Rules()
+        self.rules = QueueRules()
         self.rows: dict[str, JobRow] = {}
         self.values: dict[str, bytes] = {}
         self.order: dict[str, int] = {}

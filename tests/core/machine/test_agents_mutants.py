@@ -10,7 +10,7 @@ from zlib import crc32
 import pytest
 
 from quorate.core.machine.agents.agent_rows import CHILD, HEADER, AgentRows
-from quorate.core.machine.agents.bindings import Agents
+from quorate.core.machine.agents.bindings import AgentBindings
 from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.agents.ownership import AgentDeaths
 from quorate.core.machine.lease_attachments import Attachments
@@ -75,7 +75,7 @@ class _RemembersFences(AgentRows):
         self._fences.update(kept)
 
 
-class _TakesAnything(Agents):
+class _TakesAnything(AgentBindings):
     """A take does not ask for the holder's lease."""
 
     __slots__ = ()

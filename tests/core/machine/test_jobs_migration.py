@@ -12,7 +12,7 @@ from quorate.core.machine import limits
 from quorate.core.machine.jobs import job_commands as jc
 from quorate.core.machine.jobs import migration as old
 from quorate.core.machine.jobs.job_rows import STATUSES, JobRow
-from quorate.core.machine.jobs.jobs import Jobs
+from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.results import JOBS_MOVED
 from quorate.core.machine.store import JOBS
 from tests.core.machine.harness import MachineHarness
@@ -114,7 +114,7 @@ def test_a_late_transaction_neither_loses_nor_duplicates_a_job(
     is_injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if is_injected:
-        monkeypatch.setattr(Jobs, "guarding", lambda _, run: run)
+        monkeypatch.setattr(JobApplier, "guarding", lambda _, run: run)
     harness = old_world()
     harness.do(c.tick(1, 1, NOW, 0, 6))
     assert harness.do(old_put("early", JobRow(1, 9)))[1] is True

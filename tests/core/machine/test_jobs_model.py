@@ -12,7 +12,7 @@ from quorate.core.machine import commands, limits
 from quorate.core.machine.jobs import index, table
 from quorate.core.machine.jobs import job_commands as jc
 from quorate.core.machine.jobs import queue as job_queue
-from quorate.core.machine.jobs.job_rows import STATUSES, JobRow, Rules
+from quorate.core.machine.jobs.job_rows import STATUSES, JobRow, QueueRules
 from quorate.core.machine.store import JOBS
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.job_model import ModelQueue, expire_takes
@@ -133,7 +133,7 @@ class Run:
         self.do(jc.purge(name, self.now_ms, statuses, delete=statuses == STATUSES))
         queue.rows = {id_: row for id_, row in queue.rows.items() if row.status not in statuses}
         if statuses == STATUSES:
-            queue.rules = Rules()
+            queue.rules = QueueRules()
 
     def step(self) -> None:
         steps = [*(self.put, self.exchange, self.exchange) * 4, self.expire, self.expire]
@@ -199,7 +199,7 @@ def _ignores_limit(self: job_queue.Queue, settle: Any = job_queue.Queue.settle) 
     ("owner", "name", "bug"),
     [
         (job_queue.Queue, "settle", _ignores_limit),
-        (job_queue.Group, "save", lambda *_: None),
+        (job_queue.KeyGroup, "save", lambda *_: None),
         (job_queue.Queue, "update_holder", lambda *_: None),
         (table.JobTable, "bar", lambda *_: None),
         (JobRow, "accepts", lambda row, *_: row.status == "running"),

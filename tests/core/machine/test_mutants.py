@@ -11,7 +11,7 @@ import pytest
 from quorate.core import codec
 from quorate.core.machine import lease_attachments, write_batch
 from quorate.core.machine.events import EventLog
-from quorate.core.machine.locks import Line, Queues
+from quorate.core.machine.locks import LockQueue, LockTable
 from quorate.core.machine.machine import Applied, Machine
 from tests.core.machine import properties
 from tests.core.machine.model_support import check_model
@@ -81,12 +81,12 @@ class CountsTokens(Machine):
         self._handlers = self._handler_table()
 
 
-class _Counting(Queues):
-    def __init__(self, real: Queues) -> None:
-        for name in Queues.__slots__:
+class _Counting(LockTable):
+    def __init__(self, real: LockTable) -> None:
+        for name in LockTable.__slots__:
             setattr(self, name, getattr(real, name))
 
-    def _granted(self, name: str, line: Line) -> None:
+    def _granted(self, name: str, line: LockQueue) -> None:
         before = self.get(name)
         line.token = 1 + (before.token if before else 0)
         super()._granted(name, line)

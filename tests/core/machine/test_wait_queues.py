@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from random import Random
 
-from quorate.bench.guard.count import Steps
+from quorate.bench.guard.count import WorkCounter
 from quorate.core import codec
 from quorate.core.machine import commands as c
 from quorate.core.machine import locks as queues
 from quorate.core.machine.commands import Command
-from quorate.core.machine.locks import Line, decode
+from quorate.core.machine.locks import LockQueue, decode
 from quorate.core.machine.records import Claimant
 from tests.core.machine.harness import MachineHarness
 
@@ -50,7 +50,7 @@ def test_a_long_line_is_the_same_on_hosts_of_the_release() -> None:
 
 def test_its_bytes_are_those_of_a_plain_list() -> None:
     for count in (0, 1, 23, 24, 255, 256, 1024):
-        line = Line(7, Claimant(1, b"me", b""))
+        line = LockQueue(7, Claimant(1, b"me", b""))
         waiting = [Claimant(at, b"%d" % at, b"v") for at in range(count)]
         for one in waiting:
             line.join(one)
@@ -69,9 +69,9 @@ def cost_of_a_turn(waiting: int) -> int:
         harness.do(c.lock_release("L", 2, b"new %d" % at))
         harness.do(c.lock_release("L", 1, b"%d" % at))
 
-    with Steps():
+    with WorkCounter():
         turn(0)  # Python 3.13 counts from the second time on
-    with Steps() as steps:
+    with WorkCounter() as steps:
         turn(1)
     return steps.steps
 

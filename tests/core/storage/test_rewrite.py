@@ -14,7 +14,7 @@ from quorate.core.errors import Overloaded, Stopped, StorageFailed, StorageFull
 from quorate.core.storage import copier, rewrite
 from quorate.core.storage.faults import SwitchedFaults
 from quorate.core.storage.rewrite import Rewrite
-from quorate.core.storage.rollback_detection import Seal
+from quorate.core.storage.rollback_detection import RollbackDetector
 from tests.core.storage.storage_tools import lmdb_bench, redo_bench
 
 STEPS = ("_copy", "_on_copied", "_begin", "_catch_up", "_replay", "_rename", "_on_renamed", "_end")
@@ -197,7 +197,7 @@ def test_no_commit_is_acknowledged_after_a_rename_that_may_not_last(tmp_path, mo
 def test_a_rewritten_log_keeps_its_mark_and_a_copy_does_not(tmp_path):
     def mark_after_rewrite_and_crash(folder):
         log = redo_bench(folder).engine
-        seal = Seal(log)
+        seal = RollbackDetector(log)
         seal.renew(running=True)
         log.lmdb.rewrite_blocking()
         log.close()
@@ -206,7 +206,7 @@ def test_a_rewritten_log_keeps_its_mark_and_a_copy_does_not(tmp_path):
     def log_mark(folder):
         log = redo_bench(folder).engine
         try:
-            return Seal(log).mark
+            return RollbackDetector(log).mark
         finally:
             log.close()
 

@@ -10,7 +10,7 @@ import pytest
 from quorate.core import platform
 from quorate.core.errors import CorruptStorage, StorageFull
 from quorate.core.storage.redo_engine import RedoEngine
-from quorate.core.storage.rollback_detection import KEY, Seal
+from quorate.core.storage.rollback_detection import KEY, RollbackDetector
 
 TICK_S = 0.012
 """File times advance in steps of up to 10 ms."""
@@ -29,7 +29,7 @@ def write(log):
 def run(folder, *, crash=False, copy_to=None, sealed=True):
     """Open the log, write and close. Returns whether an overwrite was found, and the mark."""
     log = open_log(folder)
-    seal = Seal(log)
+    seal = RollbackDetector(log)
     if sealed:
         seal.renew(running=True)
     write(log)
@@ -124,7 +124,7 @@ def test_a_change_of_owner_is_harmless_after_a_clean_stop(tmp_path):
 def test_an_interrupted_renewal_raises_no_alarm(tmp_path, monkeypatch, step, error):
     first = run(tmp_path)
     log = open_log(tmp_path)
-    seal = Seal(log)
+    seal = RollbackDetector(log)
 
     def fail(*_):
         raise error("injected")
@@ -154,5 +154,5 @@ def test_an_unreadable_record_is_corrupt_storage(tmp_path):
     log.writer().put("meta", KEY, b"\x01")
     log.commit_blocking()
     with pytest.raises(CorruptStorage, match="seal"):
-        Seal(log)
+        RollbackDetector(log)
     log.close()

@@ -21,7 +21,7 @@ from quorate.core.wire.frames import (
     number_of,
 )
 from quorate.core.wire.limits import Lane, WireLimits
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 
 pytestmark = [pytest.mark.sockets, pytest.mark.quick]
 
@@ -58,7 +58,7 @@ def test_any_cut_of_the_stream_gives_the_same_messages(
     # These groups of lanes take turns, which test_send_queues.py checks.
     kept = ((Lane.NORMAL,), (Lane.CALLS, Lane.BULK), (Lane.UPDATES,))[budget % 3]
     messages = [(lane, payload) for lane, payload in messages if lane in (Lane.URGENT, *kept)]
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     for lane, payload in messages:
         assert lanes.put(payload, lane)
     lanes.put_control(number_frame(Kind.PING, 7))

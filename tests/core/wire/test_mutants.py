@@ -76,20 +76,20 @@ def accept_ends(patch: pytest.MonkeyPatch) -> None:
 
 
 def one_lane(patch: pytest.MonkeyPatch) -> None:
-    before = send_queues.Lanes.put
+    before = send_queues.SendQueues.put
     patch.setattr(
-        send_queues.Lanes, "put", lambda self, payload, lane: before(self, payload, Lane.BULK)
+        send_queues.SendQueues, "put", lambda self, payload, lane: before(self, payload, Lane.BULK)
     )
 
 
 def endless_queue(patch: pytest.MonkeyPatch) -> None:
-    before = send_queues.Lanes.__init__
+    before = send_queues.SendQueues.__init__
 
     def endless(self: Any, limits: Any) -> None:
         before(self, limits)
         self._max = (10_000, 10_000, 10_000)
 
-    patch.setattr(send_queues.Lanes, "__init__", endless)
+    patch.setattr(send_queues.SendQueues, "__init__", endless)
 
 
 def handler_silent(patch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from quorate.core.wire import pacer as module
 from quorate.core.wire.frames import HEADER_BYTES, Kind, number_of
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.pacer import Pacer
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 
 pytestmark = pytest.mark.sockets
 
@@ -22,7 +22,7 @@ class Path:
         self.bytes_per_s, self.round_trip_s = bytes_per_s, round_trip_s
         self.iteration_s = 0.0
         """The receiver reads only at multiples of this time."""
-        self.lanes = Lanes(WireLimits())
+        self.lanes = SendQueues(WireLimits())
         self.pacer = Pacer(self.lanes)
         self.now = self.busy_until = 0.0
         self.acks, self.order = [], count()

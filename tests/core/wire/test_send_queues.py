@@ -7,7 +7,7 @@ import pytest
 from quorate.core.errors import ConfigError, LimitExceeded
 from quorate.core.wire.frames import HEADER_BYTES, Kind, number_frame
 from quorate.core.wire.limits import Lane, WireLimits
-from quorate.core.wire.send_queues import CONTROL_FRAMES_MAX, OVERHEAD_BYTES, Lanes
+from quorate.core.wire.send_queues import CONTROL_FRAMES_MAX, OVERHEAD_BYTES, SendQueues
 
 pytestmark = pytest.mark.sockets
 
@@ -28,7 +28,7 @@ def bodies(frames: list[bytes]) -> list[bytes]:
 
 
 def test_an_urgent_message_waits_behind_one_piece_of_bulk() -> None:
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     lanes.put(b"b" * 1000, Lane.BULK)
     assert len(lanes.take(1)) == 1
     lanes.put(b"normal", Lane.NORMAL)
@@ -44,7 +44,7 @@ def test_an_urgent_message_waits_behind_one_piece_of_bulk() -> None:
 
 
 def test_a_full_lane_refuses_and_the_others_go_on() -> None:
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     accepted = 0
     while lanes.put(b"12345678", Lane.URGENT):
         accepted += 1
@@ -59,11 +59,11 @@ def test_a_full_lane_refuses_and_the_others_go_on() -> None:
 
 def test_a_message_over_the_limit_is_the_callers_mistake() -> None:
     with pytest.raises(LimitExceeded, match="message_bytes_max"):
-        Lanes(LIMITS).put(bytes(1001), Lane.BULK)
+        SendQueues(LIMITS).put(bytes(1001), Lane.BULK)
 
 
 def test_messages_dropped_with_the_link_are_counted() -> None:
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     for lane in Lane:
         lanes.put(b"x", lane)
         lanes.put(b"y" * 150, lane)
@@ -75,7 +75,7 @@ def test_messages_dropped_with_the_link_are_counted() -> None:
 
 
 def test_control_frames_are_bounded() -> None:
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     for number in range(CONTROL_FRAMES_MAX * 2):
         lanes.put_control(number_frame(Kind.PONG, number))
     assert len(lanes.take(1)) == CONTROL_FRAMES_MAX
@@ -97,7 +97,7 @@ def test_limits_that_contradict_each_other_are_refused(wrong: dict[str, int]) ->
 
 
 def test_calls_and_normal_messages_take_turns_ahead_of_bulk() -> None:
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     lanes.put(b"bulk", Lane.BULK)
     for _ in range(3):
         lanes.put(b"call", Lane.CALLS)
@@ -107,7 +107,7 @@ def test_calls_and_normal_messages_take_turns_ahead_of_bulk() -> None:
 
 
 def test_bulk_takes_turns_with_normal_but_never_overtakes_calls() -> None:
-    lanes = Lanes(LIMITS)
+    lanes = SendQueues(LIMITS)
     for body, lane in ((b"n", Lane.NORMAL), (b"c", Lane.CALLS), (b"b", Lane.BULK)):
         for _ in range(4 if lane is Lane.NORMAL else 2):
             lanes.put(body, lane)

@@ -9,7 +9,7 @@ from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.conformance.test_utils import generate_checkpoint
 
 from quorate.hosts.adapters.langgraph import checkpoints
-from quorate.hosts.adapters.langgraph.keys import Keys
+from quorate.hosts.adapters.langgraph.keys import KvPort
 
 
 async def rows(host, prefix=""):
@@ -39,12 +39,12 @@ async def check_no_chunk_is_lost_or_leaked(host):
 
 def intercept(monkeypatch, hook):
     """Route each call on `kv` through `hook(call, method, args)`."""
-    original = Keys._call
+    original = KvPort._call
 
     async def call(self, method, *args, **options):
         return await hook(functools.partial(original, self, method, *args, **options), method, args)
 
-    monkeypatch.setattr(Keys, "_call", call)
+    monkeypatch.setattr(KvPort, "_call", call)
 
 
 def extend(log, updates):

@@ -15,7 +15,7 @@ from quorate.hosts.agents.activation.pools import WAITING_CALLS_MAX, Pools
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.blocking import PoolOptions
-from quorate.hosts.model.classes import Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from tests.hosts.agents.conftest import AgentCluster
 from tests.scenarios import run_real
 
@@ -171,7 +171,7 @@ def test_misuse_of_blocking_is_refused_where_it_occurs() -> None:
         @quorate.blocking(pool="gpu", concurrency=9)
         def read(self) -> None: ...
 
-    classes = Classes(Base(Agent, AgentProxy))
+    classes = Classes(AgentBaseTypes(Agent, AgentProxy))
     classes.register(Ocr)
     with pytest.raises(UsageError, match="already has concurrency 2, not 9"):
         classes.register(Greedy)

@@ -12,9 +12,9 @@ import quorate
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model import classes as checked
-from quorate.hosts.model.classes import AgentClass, Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, AgentClass, Classes
 
-BASE = Base(quorate.Agent, AgentProxy)
+BASE = AgentBaseTypes(quorate.Agent, AgentProxy)
 
 
 class Cart(quorate.Agent):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.hosts.agents.messaging.routes import Hold, Route
+from quorate.hosts.agents.messaging.routes import HeldMessages, Route
 from quorate.hosts.model.message import Message
 
 
@@ -28,7 +28,7 @@ def test_a_tell_is_known_to_have_arrived_by_the_answer_to_what_came_after_it() -
 
 
 def test_returned_messages_are_sent_before_new_ones() -> None:
-    hold = Hold()
+    hold = HeldMessages()
     first, second, third, ended = (Message("tell", name) for name in ("1", "2", "3", "x"))
     ended.ended = True
     hold.fresh.append(third)

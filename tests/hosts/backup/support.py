@@ -7,7 +7,7 @@ from typing import Any
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.core import codec
 from quorate.core.machine.commands import COMMAND_VERSION
-from quorate.hosts.backup.format import PREAMBLE, Sealer
+from quorate.hosts.backup.format import PREAMBLE, FrameWriter
 
 ABOUT: dict[str, Any] = {
     "cluster": "quorate",
@@ -46,7 +46,7 @@ def parts() -> list[list[Any]]:
 
 
 def sealed(wanted: list[list[Any]]) -> bytes:
-    sealer = Sealer()
+    sealer = FrameWriter()
     return PREAMBLE + b"".join(sealer.frame(*part) for part in wanted)
 
 

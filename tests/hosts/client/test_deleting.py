@@ -10,7 +10,7 @@ from quorate.core.errors import NotFound, Refused, UsageError
 from quorate.core.group.guards.circuit import Circuit
 from quorate.core.group.guards.local_quota import LocalQuota
 from quorate.hosts.cli.main import main
-from quorate.hosts.client.consumer_groups import RemoteShare
+from quorate.hosts.client.consumer_groups import RemoteGroupConsumer
 from tests import churn
 from tests.hosts.agents.runs.support import Echo
 from tests.hosts.client.cluster_support import connected, scenario
@@ -79,7 +79,7 @@ async def test_a_client_frees_deleted_groups_and_guards():
         await churn.guards(client, "x")
 
         def is_ours(thing):
-            if type(thing) is RemoteShare:
+            if type(thing) is RemoteGroupConsumer:
                 return thing._link is client._parts.link
             return (
                 type(thing) in (LocalQuota, Circuit) and thing._transport is client._parts.transport

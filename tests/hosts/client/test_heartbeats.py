@@ -18,7 +18,7 @@ import quorate
 from quorate.hosts.admin.rpc import endpoint
 from quorate.hosts.admin.rpc.heartbeats import HEARTBEAT_S
 from quorate.hosts.client import frames
-from quorate.hosts.client.connection import IDLE_PULSE_S, PULSE_S, Link
+from quorate.hosts.client.connection import IDLE_PULSE_S, PULSE_S, ClusterLink
 from quorate.hosts.client.dial import Address, Connection, Dialler
 from quorate.hosts.client.values import pack
 from tests.core.group.virtual import run_virtual
@@ -61,12 +61,14 @@ async def pass_time(seconds: float) -> None:
 
 
 @asynccontextmanager
-async def linked(silence_s: float = 3.0) -> AsyncIterator[tuple[Any, Link, asyncio.Task[Any]]]:
+async def linked(
+    silence_s: float = 3.0,
+) -> AsyncIterator[tuple[Any, ClusterLink, asyncio.Task[Any]]]:
     """Yield the host, the link, and a task that ends when the client gives up the host."""
     host: Any = FakeHost()
     dialler = Dialler("127.0.0.1:1", None, None, silence_s, False)
     dialler.group = "g"
-    link, connection = Link(dialler, 60), Connection(Address("a", 1, False), host)
+    link, connection = ClusterLink(dialler, 60), Connection(Address("a", 1, False), host)
     connection.serves = True
     link._become_connected(connection)
     link.spawn(host.beat())

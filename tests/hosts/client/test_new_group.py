@@ -9,7 +9,7 @@ import quorate
 import quorate.sync
 from quorate import Compacted, LockLost, StaleReplica
 from quorate.hosts.admin.rpc import connection
-from quorate.hosts.client.connection import Link
+from quorate.hosts.client.connection import ClusterLink
 from quorate.hosts.client.dial import Dialler
 from tests.hosts.client.cluster_support import PATIENT, scenario, until
 from tests.hosts.client.support import site_of
@@ -86,7 +86,7 @@ async def test_nothing_that_a_client_holds_misleads_it(tmp_path, disaster):
 
 @scenario
 async def test_injected_bug_a_client_that_ignores_the_group_keeps_its_lease(tmp_path, monkeypatch):
-    monkeypatch.setattr(Link, "_change_group", lambda self, found: None)
+    monkeypatch.setattr(ClusterLink, "_change_group", lambda self, found: None)
     async with (
         site_of(tmp_path, "restore") as site,
         quorate.connect(site.admin, **PATIENT) as client,

@@ -58,7 +58,9 @@ async def test_the_client_follows_the_leader_under_load():
 async def test_a_long_call_ends_on_the_old_connection(monkeypatch, has_bug):
     monkeypatch.setattr(endpoint, "SILENT_S", 3)
     if has_bug:  # no pulses on the old connection
-        monkeypatch.setattr(link.Link, "_while_it_answers", lambda *_: asyncio.Event().wait())
+        monkeypatch.setattr(
+            link.ClusterLink, "_while_it_answers", lambda *_: asyncio.Event().wait()
+        )
     async with hosts(3, **STABLE) as cluster:
         await slow_agent(cluster)
         address = (await roles(cluster))[0].admin_address

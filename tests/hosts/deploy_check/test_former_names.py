@@ -6,7 +6,7 @@ import quorate
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.messaging import proxy_types
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.model.classes import Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.topics import declarations
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.deploy_check.clusters import deploy, running
@@ -199,7 +199,7 @@ def test_sending_the_new_name_to_an_old_host_is_caught(monkeypatch):
 
 
 def registered(*classes):
-    table = Classes(Base(quorate.Agent, AgentProxy))
+    table = Classes(AgentBaseTypes(quorate.Agent, AgentProxy))
     return [table.register(cls) for cls in classes]
 
 

@@ -114,7 +114,7 @@ def test_hosts_without_health_reports_count(monkeypatch):
     def refuse(self, peer, args, reply):
         reply(Unsupported("health.report"))
 
-    monkeypatch.setattr(collect.Survey, "_on_asked", refuse)
+    monkeypatch.setattr(collect.HealthCollector, "_on_asked", refuse)
 
     async def test(cluster):
         await fill(cluster.hosts["b"])

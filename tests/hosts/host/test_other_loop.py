@@ -14,7 +14,7 @@ import quorate
 from quorate import Host, Then, UsageError
 from quorate.core.errors import Timeout
 from quorate.core.group import loop_guard
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 
 pytestmark = pytest.mark.sockets
 
@@ -190,7 +190,7 @@ def test_a_loop_that_waits_for_the_thread_that_calls_it(monkeypatch: pytest.Monk
     said: list[BaseException] = []
 
     async def scenario() -> None:
-        own = OwnLoop(asyncio.get_running_loop(), "it")
+        own = LoopGuard(asyncio.get_running_loop(), "it")
 
         def call() -> None:
             try:

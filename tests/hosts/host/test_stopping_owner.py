@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.forward import Forward
+from quorate.consistency.store.forward import StoreRpc
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario
 
@@ -41,6 +41,6 @@ def test_forwarded_updates_succeed_while_their_owner_stops() -> None:
 def test_injected_bug_the_owner_stops_without_notice(monkeypatch: pytest.MonkeyPatch) -> None:
     async def say_nothing(*args: Any) -> None: ...
 
-    monkeypatch.setattr(Forward, "announce_stop", say_nothing)
+    monkeypatch.setattr(StoreRpc, "announce_stop", say_nothing)
     with pytest.raises(quorate.OutcomeUnknown, match="the link to host 'b' broke"):
         run_scenario(restart_owner_under_load())

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from quorate.core.group.loop_guard import OwnLoop
+from quorate.core.group.loop_guard import LoopGuard
 from quorate.hosts.model.batching import Batcher, BatchLimits
 
 
-class EagerLoop(OwnLoop):
+class EagerLoop(LoopGuard):
     """Runs a task at once, as the eager task factory of Python 3.12 does."""
 
     def create_task(self, work, name):

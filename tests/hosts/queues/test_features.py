@@ -51,7 +51,7 @@ def test_keys_take_turns_within_their_limit(hosts):
 
 def test_injected_bug_a_limit_that_ignores_running_jobs(monkeypatch):
     running = property(lambda _: 0, lambda *_: None)
-    monkeypatch.setattr(job_queue.Group, "running", running)
+    monkeypatch.setattr(job_queue.KeyGroup, "running", running)
     assert run_scenario(run_tenants(3))[0]["large"] > 2
 
 

@@ -8,7 +8,7 @@ import quorate
 from quorate import Else, If, Then, exists, finish_job, put
 from quorate.core.machine import ops
 from quorate.core.machine.commands import FINISH_JOB_VERSION
-from quorate.core.machine.jobs.jobs import Jobs
+from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.queue import Stage
 from quorate.hosts.queues import fetcher
 from tests.hosts.agents.runs.hosts import pause
@@ -23,7 +23,7 @@ async def running_job(queue):
 
 @with_and_without_bug
 def test_a_job_is_done_only_if_the_writes_are_stored(is_injected, monkeypatch):
-    guarding, found = Jobs.guarding, []
+    guarding, found = JobApplier.guarding, []
 
     def finish_first(jobs, run):
         def handler(command):
@@ -35,7 +35,7 @@ def test_a_job_is_done_only_if_the_writes_are_stored(is_injected, monkeypatch):
         return handler
 
     if is_injected:
-        monkeypatch.setattr(Jobs, "guarding", finish_first)
+        monkeypatch.setattr(JobApplier, "guarding", finish_first)
 
     @on_three_hosts
     async def scenario(cluster, _):

@@ -98,7 +98,7 @@ def test_an_absent_worker_delays_no_job(how, is_injected, monkeypatch):
     took_s = []
     if is_injected:
         monkeypatch.setattr(Waits, "_withdraw", lambda *_: None)
-        monkeypatch.setattr(machine_jobs.Jobs, "_end_offer", lambda *_: None)
+        monkeypatch.setattr(machine_jobs.JobApplier, "_end_offer", lambda *_: None)
     if how == "disconnected":  # like a client, which does not leave the list itself
 
         async def vanish(self):

@@ -118,9 +118,9 @@ def test_a_late_repetition_of_a_delivery_adds_no_job():
 
 
 def test_injected_bug_a_delivery_that_ignores_the_outbox(monkeypatch):
-    deliver = jobs.Jobs.deliver
+    deliver = jobs.JobApplier.deliver
     monkeypatch.setattr(
-        jobs.Jobs, "deliver", lambda self, c: self.put([*c, None]) and deliver(self, c)
+        jobs.JobApplier, "deliver", lambda self, c: self.put([*c, None]) and deliver(self, c)
     )
     assert run_scenario(repeat_a_delivery()) == [1]
 

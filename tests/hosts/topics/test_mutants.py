@@ -5,7 +5,7 @@ import pytest
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.retention import Retention
-from quorate.hosts.topics.subjects import Subjects
+from quorate.hosts.topics.subjects import SubjectIndex
 from tests.hosts.topics import test_agents, test_consumer_groups, test_packs, test_watches
 
 
@@ -43,7 +43,7 @@ MUTANTS = {
     (DurableMessages, "_on_failure", never_gives_up): (
         test_agents.test_a_handler_that_always_fails_does_not_stop_what_is_behind_it
     ),
-    (Subjects, "of", compares_all): (
+    (SubjectIndex, "of", compares_all): (
         test_watches.test_listeners_of_other_subjects_and_topics_cost_nothing
     ),
 }

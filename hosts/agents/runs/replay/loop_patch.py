@@ -12,7 +12,7 @@ from quorate.hosts.agents.runs.replay import wait_for
 Callback = Callable[..., object]
 
 
-class Ready:
+class ReadyCallback:
     """A queued callback. It is a lighter `asyncio.Handle`."""
 
     __slots__ = ("args", "callback", "context")
@@ -37,7 +37,7 @@ class Ready:
             asyncio.get_running_loop().call_exception_handler(about)
 
 
-class LoopHooks:
+class LoopPatch:
     """Methods and a task factory that can stand in for those of a loop, along with `wait_for`.
 
     Args:

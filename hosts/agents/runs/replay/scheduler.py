@@ -17,7 +17,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
 from quorate.hosts.agents.runs.replay import asyncio_internals as internals
-from quorate.hosts.agents.runs.replay.loop_patch import Callback, LoopHooks, Ready
+from quorate.hosts.agents.runs.replay.loop_patch import Callback, LoopPatch, ReadyCallback
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.stack_inspection import (
     has_own_events,
@@ -25,7 +25,7 @@ from quorate.hosts.agents.runs.replay.stack_inspection import (
     module_of,
 )
 from quorate.hosts.agents.runs.replay.tasks import (
-    Blocked,
+    BlockedOn,
     BodyTask,
     StableHashTask,
     digest,
@@ -97,7 +97,7 @@ class BodyScheduler:
         self._loop = loop
         self._on_io = on_io
         self._on_timer = on_timer
-        self._ready: list[Ready] = []
+        self._ready: list[ReadyCallback] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
         self._strands: dict[BodyTask, None] = {}
@@ -106,7 +106,7 @@ class BodyScheduler:
         """The futures of `internals.WRAPPERS` that wait for the body's own work."""
         self._unordered: dict[FrameType, list[BodyTask]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
-        self._started: list[Ready] = []
+        self._started: list[ReadyCallback] = []
         self._takes_all = False
         methods = {
             "call_soon": self._call_soon,
@@ -114,7 +114,7 @@ class BodyScheduler:
             "call_at": self._call_at,
             "create_future": self._create_future,
         }
-        self._hooks = LoopHooks(loop, methods, self._create_task)
+        self._hooks = LoopPatch(loop, methods, self._create_task)
 
     # --- running ----------------------------------------------------------------------------------
 
@@ -136,7 +136,7 @@ class BodyScheduler:
     def push(self, callback: Callback, *args: Any, first: bool = False) -> None:
         """Add a callback to the body's queue."""
         self._rounds = 0
-        ready = Ready(callback, args, None)
+        ready = ReadyCallback(callback, args, None)
         self._ready.insert(0 if first else len(self._ready), ready)
 
     def settle(self) -> bool:
@@ -196,7 +196,7 @@ class BodyScheduler:
 
     def _sort_cancellations(self, first: int) -> None:
         """Task groups cancel their tasks in the order of a set."""
-        found: dict[int, tuple[int, Ready]] = {}
+        found: dict[int, tuple[int, ReadyCallback]] = {}
         for at, ready in enumerate(self._ready[first:], first):
             cause: Any = ready.args[0] if ready.args else None
             if asyncio.isfuture(cause) and cause.cancelled():
@@ -239,22 +239,22 @@ class BodyScheduler:
             if not gate.done():
                 gate.set_result(None)
 
-    def blocked(self) -> Blocked:
+    def blocked(self) -> BlockedOn:
         """Return the most that can wake any task of the settled body."""
         if self._ready or self._held:
-            return Blocked.OUTSIDE
-        least = Blocked.UNKNOWN if self.has_plain_timers() else Blocked.INSIDE
+            return BlockedOn.OUTSIDE
+        least = BlockedOn.UNKNOWN if self.has_plain_timers() else BlockedOn.INSIDE
         return max([least, *(self._blocked(strand) for strand in self._strands)])
 
-    def _blocked(self, strand: BodyTask) -> Blocked:
+    def _blocked(self, strand: BodyTask) -> BlockedOn:
         if strand.task is None or strand.task.done():
-            return Blocked.INSIDE
+            return BlockedOn.INSIDE
         waits_on: Any = strand.waits_on
         if waits_on is not None and waits_on.done():  # its wake-up is in the loop's own queue
-            return Blocked.OUTSIDE
+            return BlockedOn.OUTSIDE
         if waits_on is strand.made[0] and all(map(self._is_inside, strand.racers)):
             return strand.made[1]
-        return Blocked.INSIDE if self._is_inside(waits_on) else Blocked.OUTSIDE
+        return BlockedOn.INSIDE if self._is_inside(waits_on) else BlockedOn.OUTSIDE
 
     def _is_inside(self, future: Any) -> bool:
         """Any other future does not count even if it is done: its callbacks may be yet to run."""
@@ -338,17 +338,17 @@ class BodyScheduler:
 
     def _call_soon(self, callback: Callback, *args: Any, context: Context | None = None) -> Any:
         if self._takes_all:
-            self._started.append(Ready(callback, args, context))
+            self._started.append(ReadyCallback(callback, args, context))
             return self._started[-1]
         if context is None:
             mine = self.current is not None and module_of(_frame(1)) == internals.TIMEOUTS
             if mine and not self.closed and not inspect_caller(_frame(1))[0]:  # it has expired
-                return self._on_timer(0.0, False, Ready(callback, args, copy_context()).run)
+                return self._on_timer(0.0, False, ReadyCallback(callback, args, copy_context()).run)
         else:
             mine = context.get(_owner) is self
         if not mine or not self.inside or self.closed:
             return self._hooks.plain("call_soon")(callback, *args, context=context)
-        ready = Ready(callback, args, context)
+        ready = ReadyCallback(callback, args, context)
         self._ready.append(ready)
         return ready
 
@@ -376,7 +376,7 @@ class BodyScheduler:
         now = self._loop.time()
         seconds = round(time - now, 3) if how == "call_at" else time
         if module_of(caller) in (internals.TASKS, internals.TIMEOUTS):
-            fire = Ready(callback, args, context).run
+            fire = ReadyCallback(callback, args, context).run
             return self._on_timer(seconds, caller.f_code.co_name == internals.SLEEP, fire)
         timer = self._hooks.plain(how)(time, callback, *args, context=context)
         if len(self._plain_timers) % 256 == 255:
@@ -402,10 +402,10 @@ class BodyScheduler:
             if asyncio.iscoroutine(inner) or self._is_inside(inner):
                 self._wrappers.add(future)
         elif name in (internals.SLEEP, internals.WAIT) or module == internals.TASK_GROUPS:
-            strand.made = future, Blocked.INSIDE
+            strand.made = future, BlockedOn.INSIDE
         elif module.startswith(internals.SHARED_WAITS):
             is_own = strand.waits_for_own_event or has_own_events(caller)
-            strand.made = future, Blocked.INSIDE if is_own else Blocked.UNKNOWN
+            strand.made = future, BlockedOn.INSIDE if is_own else BlockedOn.UNKNOWN
         if name == internals.WAIT:
             strand.racers = tuple(caller.f_locals.get(internals.FUTURES, ()))
         return future

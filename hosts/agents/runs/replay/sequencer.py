@@ -20,7 +20,7 @@ from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
-from quorate.hosts.agents.runs.replay.tasks import Blocked, BodyTask, digest, simple_text
+from quorate.hosts.agents.runs.replay.tasks import BlockedOn, BodyTask, digest, simple_text
 from quorate.hosts.agents.runs.replay.timeout import ReplayTimeout
 from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, label
 from quorate.hosts.agents.runs.steps import last_step
@@ -117,7 +117,7 @@ class Sequencer:
             self._max_wait.is_cancelled = self._cancellation.recorded is None
             self.wake()
 
-    def is_idle(self, most: Blocked) -> bool:
+    def is_idle(self, most: BlockedOn) -> bool:
         """Whether the body has no work of its own, and no more than `most` can wake it."""
         scheduler = self.scheduler
         busy = self._new or self._stalled_at is not None or self._cancellation is not None

@@ -15,7 +15,7 @@ _is_done: Final = methodcaller("done")
 SIMPLE_CHARS_MAX: Final = 256
 
 
-class Blocked(IntEnum):
+class BlockedOn(IntEnum):
     """What can wake a waiting task."""
 
     INSIDE = 0
@@ -77,7 +77,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
     """It swallows every error, so its task ends without resuming it."""
     waits_on: object = None
     waits_since = 0.0
-    made: tuple[object, Blocked] = None, Blocked.INSIDE
+    made: tuple[object, BlockedOn] = None, BlockedOn.INSIDE
     """The future that it created last, and what resolves it."""
     _held: BaseException | None = None
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.replay.requests import Request
-from quorate.hosts.agents.runs.replay.tasks import Blocked
+from quorate.hosts.agents.runs.replay.tasks import BlockedOn
 from quorate.hosts.agents.runs.rows import StepRow
 
 ASKED_WITHIN_S: Final = 5.0
@@ -53,7 +53,7 @@ class ReplayTimeout:
         self,
         rows: Collection[StepRow],
         new: Collection[Request],
-        blocked: Blocked,
+        blocked: BlockedOn,
         *,
         is_final: bool,
         sleeps: bool,
@@ -69,8 +69,8 @@ class ReplayTimeout:
         """
         history = self._history
         if sleeps:
-            blocked = Blocked.OUTSIDE if is_final else max(blocked, Blocked.UNKNOWN)
-        if blocked is Blocked.INSIDE:
+            blocked = BlockedOn.OUTSIDE if is_final else max(blocked, BlockedOn.UNKNOWN)
+        if blocked is BlockedOn.INSIDE:
             return 0.0
         short_s = ASKED_WITHIN_S + 2 * max(row.io_ms for row in rows) / 1000
         if self.is_cancelled:
@@ -79,12 +79,12 @@ class ReplayTimeout:
             return short_s + IO_WITHIN_S if self._is_bounded else math.inf
         is_old = all(history.precedes_retry(row) and not row.io_ms for row in rows)
         may_differ = self.has_expired or is_old
-        if may_differ and not is_final and blocked is Blocked.UNKNOWN and not sleeps:
+        if may_differ and not is_final and blocked is BlockedOn.UNKNOWN and not sleeps:
             return 0.0
         places = {row.place for row in rows}
         is_replaced = any(request.origin.place in places for request in new)
         must_come = is_final or any(map(history.is_strict, rows))
         # Libraries wait for real I/O on events, locks and queues too.
-        may_be_io = blocked is Blocked.OUTSIDE or (is_final and all(map(history.is_strict, rows)))
+        may_be_io = blocked is BlockedOn.OUTSIDE or (is_final and all(map(history.is_strict, rows)))
         is_long = may_be_io and must_come and not is_replaced
         return short_s + IO_WITHIN_S * is_long

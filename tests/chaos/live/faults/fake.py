@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
-from quorate.chaos.live.faults.fault import Scene
+from quorate.chaos.live.faults.fault import FaultContext
 from quorate.chaos.process.errors import ChildFailed, LabError
 
 BYTES_S = 1000.0
@@ -221,5 +221,5 @@ class FakeCluster:
             await self.start_host(host)
 
 
-def scene_of(cluster: FakeCluster, seed: int = 1) -> Scene:
-    return Scene(cluster, Random(seed))
+def scene_of(cluster: FakeCluster, seed: int = 1) -> FaultContext:
+    return FaultContext(cluster, Random(seed))

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from quorate.chaos.live.nemesis.schedule import Pace, check_plan, plan_of
+from quorate.chaos.live.nemesis.schedule import FaultTiming, check_plan, plan_of
 from quorate.core.errors import UsageError
 
 
@@ -52,6 +52,6 @@ def test_a_plan_is_refused_if_the_cluster_is_too_small() -> None:
 
 
 def test_the_pace_never_outlasts_the_run() -> None:
-    rng, pace = Random(1), Pace((3.0, 6.0), (1.0, 2.0))
+    rng, pace = Random(1), FaultTiming((3.0, 6.0), (1.0, 2.0))
     assert all(3.0 <= pace.hold(rng, 100.0) <= 6.0 for _ in range(50))
     assert pace.hold(rng, 1.0) == 1.0 and pace.calm(rng, 0.5) == 0.5

@@ -26,7 +26,7 @@ from quorate.core.wire import Lane
 from quorate.core.wire.frames import FROM_DIALLER, Decoder
 from quorate.core.wire.limits import WireLimits
 from quorate.core.wire.ports import free_ports
-from quorate.core.wire.send_queues import Lanes
+from quorate.core.wire.send_queues import SendQueues
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
 from tests.core.raft.contracts.quorate_engine import QuorateCluster
 from tests.core.wire.hosts import cluster, connected, make, until
@@ -235,7 +235,7 @@ def test_s13_base_ends_a_message_twice_for_some_lengths() -> None:
 def test_s13_ours_ends_each_message_once_whatever_its_length() -> None:
     limits = WireLimits(chunk_bytes=64, frame_bytes_max=256, handshake_frame_bytes_max=64)
     for length in range(1, 700):
-        lanes, decoder = Lanes(limits), Decoder(limits)
+        lanes, decoder = SendQueues(limits), Decoder(limits)
         decoder.restrict(FROM_DIALLER, limits.frame_bytes_max)
         message = bytes(number % 251 for number in range(length))
         assert lanes.put(message, Lane.BULK) and lanes.put(b"urgent", Lane.URGENT)

@@ -20,7 +20,7 @@ from quorate.hosts.agents.health.rules import (
     RemedyAction,
     evaluate,
 )
-from quorate.hosts.agents.health.state_copies import Backup, Row
+from quorate.hosts.agents.health.state_copies import Row, StateCopy
 
 MB = 1024 * 1024
 
@@ -266,9 +266,9 @@ def test_the_meter_lets_errors_and_ends_through() -> None:
 # --- backups --------------------------------------------------------------------------------------
 
 
-def made(number: int) -> Backup:
+def made(number: int) -> StateCopy:
     rows = [Row("a", True, b"\x01"), Row("b", False, b"\x02")]
-    return Backup(number, 1.5, 7, rows, b"\xf6")
+    return StateCopy(number, 1.5, 7, rows, b"\xf6")
 
 
 def test_a_backup_comes_back_as_it_was() -> None:

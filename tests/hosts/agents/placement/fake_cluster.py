@@ -18,7 +18,7 @@ from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, AgentHosts, 
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.placement.placement import Placement
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.model.classes import Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import LoadSample
 from quorate.hosts.model.spec import Spec
 from tests.core.group.fake_group import HOP_S, MiniGroup, MiniHost
@@ -55,7 +55,7 @@ class Site:
             me,
             self.bindings,
             self.hosts,
-            Classes(Base(Agent, AgentProxy)),
+            Classes(AgentBaseTypes(Agent, AgentProxy)),
             move=harness.move,
             probe=lambda: self.reading,
         )

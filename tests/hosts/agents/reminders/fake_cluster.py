@@ -23,12 +23,12 @@ from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
-from quorate.hosts.agents.health.state_copies import Backups
+from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.reminders.host import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
-from quorate.hosts.model.classes import Base, Classes
+from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import AgentSettings
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import LifecycleEvent
@@ -136,7 +136,7 @@ class MiniEngine:
         )
         self.tenancy = FakeTenancy()
         self.bindings = Bindings(host.group)
-        self.classes = Classes(Base(Agent, AgentProxy))
+        self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self.here: dict[str, Activation] = {}
         self.running: dict[Activation, None] = {}
         self.used_bytes: dict[str, int] = {}
@@ -161,7 +161,7 @@ class MiniEngine:
             reminders=reminders(me.context, self.this_host),
             timers=Timers(me.context),
             restarts=restarts,
-            supervisor=HealthMonitor(me.context, self.here, restarts, Backups(me.context)),
+            supervisor=HealthMonitor(me.context, self.here, restarts, StateCopies(me.context)),
         )
         self.may_act = self.tenancy.valid
         self.repair_of = restarts.repair_of

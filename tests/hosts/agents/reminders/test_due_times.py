@@ -9,7 +9,7 @@ import pytest
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine.records import Reminder
 from quorate.hosts.agents.reminders import due_times, retries
-from quorate.hosts.agents.reminders.due_queue import Schedule
+from quorate.hosts.agents.reminders.due_queue import DueQueue
 
 NOW_MS = 1_700_000_000_000
 
@@ -105,7 +105,7 @@ def test_gaps_grow_and_stay_bounded() -> None:
 
 
 def test_a_piece_is_handed_out_once_at_a_time_and_the_earliest_first() -> None:
-    schedule = Schedule()
+    schedule = DueQueue()
     schedule.set("x", {"late": 30, "soon": 10})
     schedule.add("y", "mid", 20)
     assert schedule.next_at_ms() == 10 and len(schedule) == 3
@@ -118,7 +118,7 @@ def test_a_piece_is_handed_out_once_at_a_time_and_the_earliest_first() -> None:
 
 
 def test_a_replaced_delivery_ignores_the_outcome_of_its_old_attempt() -> None:
-    schedule = Schedule()
+    schedule = DueQueue()
     schedule.set("x", {"tick": 10})
     (old,) = schedule.take(10, 9)
     schedule.set("x", {"tick": 10})  # the same: it is being tried
@@ -134,7 +134,7 @@ def test_a_replaced_delivery_ignores_the_outcome_of_its_old_attempt() -> None:
 
 
 def test_a_removed_delivery_leaves_nothing_in_the_heap() -> None:
-    schedule = Schedule()
+    schedule = DueQueue()
     for round_ in range(1000):
         schedule.set("x", {"tick": 1_000_000 + round_})
     assert len(schedule._heap) < 200  # pyright: ignore[reportPrivateUsage]

@@ -20,7 +20,7 @@ from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, life_of,
 from quorate.hosts.agents.state.markers import (
     DOTS_MAX,
     NO_TURN,
-    Joined,
+    EncodedDelta,
     Put,
     Redo,
     TurnMark,
@@ -74,7 +74,7 @@ def test_a_mark_is_read_back_and_anything_else_is_no_turn() -> None:
 def test_a_redo_record_is_read_back_or_refused() -> None:
     delta = crdts.new("or_set").operate("add", ["x"], 5, 1, 1)
     redo = Redo(TurnMark(1, 2), "a", [Put("k", b"\1"), Put("gone", None)], [])
-    redo = redo._replace(deltas=[Joined("s", delta.wire(), 9)])
+    redo = redo._replace(deltas=[EncodedDelta("s", delta.wire(), 9)])
     assert decode_redo(encode_redo([redo, redo]), "x") == [redo, redo]
     assert decode_redo(None, "x") == []
     for wrong in (b"\xff", codec.dumps(7), codec.dumps([[1]]), codec.dumps([[[1], "a", 3, 4]])):
