@@ -24,19 +24,19 @@ class PrefixIndex(Generic[T]):
     def __bool__(self) -> bool:
         return bool(self._by_prefix)
 
-    def add(self, prefix: str, thing: T) -> None:
+    def add(self, prefix: str, item: T) -> None:
         found = self._by_prefix.get(prefix)
         if found is None:
             found = self._by_prefix[prefix] = {}
             self._lengths[len(prefix)] = self._lengths.get(len(prefix), 0) + 1
-        found[thing] = None
+        found[item] = None
 
-    def remove(self, prefix: str, thing: T) -> None:
+    def remove(self, prefix: str, item: T) -> None:
         """Remove the item if it is present."""
         found = self._by_prefix.get(prefix)
-        if found is None or thing not in found:
+        if found is None or item not in found:
             return
-        del found[thing]
+        del found[item]
         if found:
             return
         del self._by_prefix[prefix]
@@ -53,4 +53,4 @@ class PrefixIndex(Generic[T]):
         return found
 
     def all(self) -> list[T]:
-        return [thing for found in self._by_prefix.values() for thing in found]
+        return [item for found in self._by_prefix.values() for item in found]

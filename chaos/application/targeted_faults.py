@@ -192,7 +192,7 @@ class Targeter:
     def _place_of(self, agent: str) -> str:
         """Return the ID of the host on which the agent is active, or ""."""
         for host_id, host in self._cluster.hosts.items():
-            if host.state == "running" and agent in host.runtime.agents.here:
+            if host.state == "running" and agent in host.runtime.agents.live:
                 return host_id
         return ""
 
@@ -202,7 +202,7 @@ class Targeter:
         choices = [one for one in sorted(hosts) if self._may_stop(one)]
         choices = [one for one in choices if hosts[one].state == "running" and one != call.host]
         if not call.outcome or call.is_in_turn:  # a caller is waiting
-            busy = [one for one in choices if hosts[one].runtime.agents.here]
+            busy = [one for one in choices if hosts[one].runtime.agents.live]
             busy += choices if call.role == "ask" else [leader.id] if leader else []
             choices = [one for one in choices if one not in busy]
         return rng.choice(choices) if choices else ""

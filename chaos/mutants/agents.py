@@ -179,7 +179,7 @@ class HearsAgain(Inbox):
     """Does not deduplicate received messages."""
 
     def _take(self, origin: str, parts: wire.Envelope, peer: str, hops: int) -> None:
-        activation = self._here.get(parts[2])
+        activation = self._live.get(parts[2])
         if activation is not None:
             activation.heard.clear()
         super()._take(origin, parts, peer, hops)
@@ -237,7 +237,7 @@ class ActivatesEarly(MigrationTarget):
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
         done = await super()._prepare(name, life, kind, checkpoint)
         record = self._context.group.machine.agent(name)
-        if record is not None and name not in self._activations.here:
+        if record is not None and name not in self._activations.live:
             self._activations.bring_up(
                 record._replace(host=self._context.host_id, lease=self._lease.lease)
             )
@@ -248,7 +248,7 @@ class StaysUnasked(MigrationSource):
     """The source resumes the agent once the target has the checkpoint."""
 
     async def _bind(self, record: AgentRecord, row: HostRow, until: float) -> AgentRecord:
-        activation = self.activations.here.get(record.name)
+        activation = self.activations.live.get(record.name)
         if activation is not None:
             activation.take_back()
             activation.resume()

@@ -98,7 +98,7 @@ MUTANTS = (
         ),
     ),
     mutant("limits", "slice-not-confirmed", (local_quota, "Ledger", TrustsItsFirstRead)),
-    mutant("limits", "slice-forgotten-early", (ledger, "life_s", counts_from_its_write)),
+    mutant("limits", "slice-forgotten-early", (ledger, "ttl_s", counts_from_its_write)),
     mutant(
         "barriers",
         "barrier-one-short",

@@ -42,9 +42,9 @@ class PutsAgain(machine_jobs.JobApplier):
 class PutsHopefully(Jobs):
     """A failed put is acknowledged."""
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: Any) -> Any:
+    async def put(self, left_s: float, queue: str, id_: str, data: bytes, options: Any) -> Any:
         with suppress(Unavailable):
-            return await super().put(left_s, queue, id_, data, how)
+            return await super().put(left_s, queue, id_, data, options)
 
 
 class NeverRunsOut(maintenance.TakeExpiry):
@@ -67,18 +67,20 @@ class RaisesKeyLimit(machine_jobs.JobApplier):
 class DropsDeadline(Jobs):
     """A job is stored without its deadline."""
 
-    async def put(self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions) -> Any:
-        return await super().put(left_s, queue, id_, data, how._replace(expires_s=None))
+    async def put(
+        self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
+    ) -> Any:
+        return await super().put(left_s, queue, id_, data, options._replace(expires_s=None))
 
 
 class PutsManyHopefully(Jobs):
     """A failed bulk put is acknowledged."""
 
     async def put_many(
-        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
+        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions
     ) -> tuple[int, list[View]]:
         with suppress(Unavailable):
-            return await super().put_many(left_s, queue, jobs, how)
+            return await super().put_many(left_s, queue, jobs, options)
         return len(jobs), []
 
 

@@ -279,7 +279,9 @@ def ready_under_any_count(built: StoreParts, *args: Any) -> None:
     build_parts(built, *args)
 
     def whole(partition: int, _: int) -> bool:
-        return any(built.mover.ready(partition, n) for n in {3, *built.replica.stores().values()})
+        return any(
+            built.rebalancer.ready(partition, n) for n in {3, *built.replica.stores().values()}
+        )
 
     built.replica.whole = whole
 

@@ -59,7 +59,7 @@ class InvariantChecker:
             engine = machine.host.runtime.agents
             if engine.tenancy.remaining_s <= 0:
                 continue
-            for name, activation in engine.here.items():
+            for name, activation in engine.live.items():
                 if activation.status is not Status.ACTIVE or activation.degraded:
                     continue
                 other = held.setdefault((name, activation.life), machine.id)

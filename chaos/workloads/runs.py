@@ -261,8 +261,7 @@ async def _answer(run: Run[Any]) -> object:
 
 
 def check_runs(history: History) -> Verdict:
-    """Check each `start` (value: a `Job`) against its `step`s (value: a `StepStart`) and the
-    `ends`.
+    """Check each `start` (a `Job`) against its `step`s (each a `StepStart`) and the `ends`.
 
     An unacknowledged start is checked too if it left any trace before the final read.
     """

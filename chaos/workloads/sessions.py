@@ -27,7 +27,7 @@ NEIGHBOURS = 3
 """The number of keys that one session uses."""
 TURN_CALLS = 8
 """The number of calls before a client passes its session on."""
-LIFE_CALLS = 80
+CALLS_PER_SESSION = 80
 
 
 class SessionsWorkload(Workload):
@@ -50,7 +50,7 @@ class SessionsWorkload(Workload):
             await self._once(client, session, str(found["name"]), key)
             await client.pause(0)
         found["calls"] += TURN_CALLS
-        if found["calls"] < LIFE_CALLS:
+        if found["calls"] < CALLS_PER_SESSION:
             await client.resource.give(SHELF, {**found, "token": session.token.hex()})
 
     async def _once(self, client: Client, session: Any, name: str, key: str) -> None:

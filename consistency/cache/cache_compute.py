@@ -135,8 +135,8 @@ class CacheComputations:
         *,
         failed: bool = False,
     ) -> Entry:
-        life_s = ttl_s * (1 - self.options.jitter_ratio * self.group.rng.random())
-        at_ms, ttl_ms = self.reader.now_ms(), max(1, int(life_s * 1000))
+        lifetime_s = ttl_s * (1 - self.options.jitter_ratio * self.group.rng.random())
+        at_ms, ttl_ms = self.reader.now_ms(), max(1, int(lifetime_s * 1000))
         host = self.group.host_id
         return Entry(encoded, failed, at_ms, ttl_ms, int(stale_s * 1000), host, tuple(seen))
 

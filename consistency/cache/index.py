@@ -70,15 +70,15 @@ class Index:
         if known is not None and known.revision >= revision:
             return
         self.remove(key)
-        life_s = (entry.ttl_ms + entry.stale_ms) / 1000
-        born_at = now - min(max(0.0, age_s), life_s)
+        lifetime_s = (entry.ttl_ms + entry.stale_ms) / 1000
+        born_at = now - min(max(0.0, age_s), lifetime_s)
         size_bytes = len(key.encode()) + len(entry.value)
         kept = IndexEntry(
             revision, size_bytes, born_at, entry.ttl_ms / 1000, entry.stale_ms / 1000, mine
         )
         self._kept[key] = kept
         self.size_bytes += size_bytes
-        due_at = born_at + life_s + (0.0 if mine else self._grace_s)
+        due_at = born_at + lifetime_s + (0.0 if mine else self._grace_s)
         heapq.heappush(self._due, (due_at, key, revision))
         self._note_crowding(now if mine else now + self._grace_s)
 

@@ -1,6 +1,6 @@
 """Starts anti-entropy exchanges and routes their messages.
 
-The initiator runs a `ExchangeInitiator`, and the peer responds through `ExchangeResponder`. A
+The initiator runs an `ExchangeInitiator`, and the peer responds through `ExchangeResponder`. A
 malformed message is counted and raised, and changes nothing. All messages are sent at bulk
 priority.
 """

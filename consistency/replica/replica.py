@@ -307,7 +307,7 @@ class StoreReplica(ReplicaComponents):
         return self.flusher.load(ABSENT)
 
     def save_absent(self, plain: Any, done: Callable[[], None]) -> None:
-        """Store the mover's records of absent members, and call `done` once they are on disk."""
+        """Store the rebalancer's records of absent members. Call `done` once they are on disk."""
         self.flusher.save(ABSENT, plain, done)
 
     @property

@@ -1,4 +1,4 @@
-"""The state that a mover's components share, and their helper for syncing with a peer."""
+"""The state that a rebalancer's components share, and their helper for syncing with a peer."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Parts = Callable[[int], frozenset[int]]
 
 
 class RebalancerHooks:
-    """The callbacks from a mover to its host. They must not raise."""
+    """The callbacks from a rebalancer to its host. They must not raise."""
 
     def on_ready(self, epoch: int) -> None:
         """This host has all shards gained under this ring, and should tell the coordinator."""
@@ -60,7 +60,7 @@ class RebalancerConfig:
 
 @dataclass(slots=True)
 class RingContext:
-    """The host's dependencies, ring and connectivity, as the mover's components see them."""
+    """The host's dependencies, ring and connectivity, as the rebalancer's components see them."""
 
     host_id: str
     data: RebalancePort

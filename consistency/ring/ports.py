@@ -11,7 +11,7 @@ from quorate.core.errors import UsageError
 
 
 class RebalancePort(Replica, Protocol):
-    """A store replica as the mover sees it."""
+    """A store replica as the rebalancer sees it."""
 
     @property
     def ring(self) -> Ring | None:

@@ -1,6 +1,6 @@
 """Runs rebalancing and repair on one host, and reports when the host is ready.
 
-The mover passes events and ticks to `shard_acquisition.py`, `shard_release.py` and
+The rebalancer passes events and ticks to `shard_acquisition.py`, `shard_release.py` and
 `repair_schedule.py`. It follows the ring and never decides ownership.
 """
 
@@ -92,7 +92,7 @@ class Rebalancer:
     # --- events -----------------------------------------------------------------------------------
 
     def on_ring(self, ring: Ring) -> None:
-        """Adopt a ring, unless the mover or the replica already knows a newer one."""
+        """Adopt a ring, unless the rebalancer or the replica already knows a newer one."""
         site = self._site
         if site.data.ring is not None and ring.epoch < site.data.ring.epoch:
             return
@@ -241,22 +241,22 @@ class Rebalancer:
 
 
 class _ForwardingHooks(RebalancerHooks):
-    """Forwards the hooks of the mover's components to the mover."""
+    """Forwards the hooks of the rebalancer's components to the rebalancer."""
 
-    def __init__(self, mover: Rebalancer) -> None:
-        self._mover = mover
+    def __init__(self, rebalancer: Rebalancer) -> None:
+        self._rebalancer = rebalancer
 
     def on_ready(self, epoch: int) -> None:
-        self._mover.became_ready(epoch)
+        self._rebalancer.became_ready(epoch)
 
     def on_report(self, report: Report) -> None:
-        self._mover.heard_report(report)
+        self._rebalancer.heard_report(report)
 
     def on_problem(self, text: str) -> None:
-        self._mover.met_problem(text)
+        self._rebalancer.met_problem(text)
 
     def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
-        self._mover.lost_shards(hosts, done)
+        self._rebalancer.lost_shards(hosts, done)
 
 
 def _why_blocked(site: RingContext, dropping: ShardRelease, reports: Iterable[Report]) -> str:

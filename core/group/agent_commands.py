@@ -249,8 +249,8 @@ class Bindings:
         if once is None:
             applied = await group.propose(command, size_bytes, timeout)
         else:
-            thing, request_id = once
-            applied = await group.once.propose(thing, command, size_bytes, timeout, request_id)
+            scope, request_id = once
+            applied = await group.once.propose(scope, command, size_bytes, timeout, request_id)
         if applied[0] > group.machine.applied_index:
             try:
                 await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))

@@ -1,4 +1,4 @@
-"""Makes commands idempotent with request IDs. An ID applies to one scope (`thing`), such as a key.
+"""Makes commands idempotent with request IDs. An ID applies to one scope, such as a key.
 
 The ID is part of the command (`core/machine/request_ids.py`), so all attempts from all hosts are
 the same request. No such command is sent before all members support it (`versions.py`).
@@ -78,12 +78,12 @@ class IdempotencyGroup(RequestTransport, Protocol):
     async def read_point(self, level: str, timeout: float | None) -> Machine: ...
 
 
-def key_of(thing: str, request_id: str) -> bytes:
-    """Return the state machine's key for a request ID in the scope `thing`.
+def key_of(scope: str, request_id: str) -> bytes:
+    """Return the state machine's key for a request ID in a scope.
 
     All releases must compute the same key.
     """
-    identity = f"{len(thing)}\0{thing}\0{request_id}".encode()
+    identity = f"{len(scope)}\0{scope}\0{request_id}".encode()
     return blake2b(identity, digest_size=REQUEST_KEY_BYTES).digest()
 
 
@@ -115,7 +115,7 @@ class IdempotentProposer:
 
     async def propose(
         self,
-        thing: str,
+        scope: str,
         command: Command,
         size_bytes: int,
         timeout: float | None,
@@ -132,7 +132,7 @@ class IdempotentProposer:
         """
         name = self.name(request_id, 1) or ""
         op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
-        once = commands.once(key_of(thing, name), op if shape is None else shape, command)
+        once = commands.once(key_of(scope, name), op if shape is None else shape, command)
         attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
         return await self.again(attempt, timeout=timeout, request_id=name, retry=retry)
 
@@ -175,7 +175,7 @@ class IdempotentProposer:
                 tracked, request_id=name, timeout_s=seconds, chance=self._transport.rng.random
             )
 
-    async def first(self, thing: str, request_id: str, value: Any, timeout: float | None) -> Any:
+    async def first(self, scope: str, request_id: str, value: Any, timeout: float | None) -> Any:
         """Record `value` under the request ID, and return what its first call recorded."""
         data = codec.encode_value(value)
         operations = (
@@ -184,7 +184,7 @@ class IdempotentProposer:
             commands.delete(VALUE, NAMESPACE),
         )
         _, _, answer = await self.propose(
-            thing, commands.txn((), operations), len(data) + len(thing), timeout, request_id
+            scope, commands.txn((), operations), len(data) + len(scope), timeout, request_id
         )
         return _first_value(answer, request_id)
 
@@ -228,13 +228,13 @@ class HostIdempotentProposer(IdempotentProposer):
             # Ignore a failure, because the records then expire with their generation.
             sent.waiter.add_done_callback(methodcaller("exception"))
 
-    def is_done(self, thing: str, request_id: str) -> bool:
+    def is_done(self, scope: str, request_id: str) -> bool:
         """Return whether this host has applied the request."""
-        return self._group.machine.knows_request(key_of(thing, request_id))
+        return self._group.machine.knows_request(key_of(scope, request_id))
 
-    def known_first(self, thing: str, request_id: str) -> Any | None:
+    def known_first(self, scope: str, request_id: str) -> Any | None:
         """Return what `first` stored, from this host's copy of the state; None if it is unknown."""
-        answer = self._group.machine.request_answer(key_of(thing, request_id))
+        answer = self._group.machine.request_answer(key_of(scope, request_id))
         return None if answer is None else _first_value(answer, request_id)
 
     async def begin(self, left_s: float) -> None:

@@ -215,9 +215,9 @@ class KV:
         size_bytes += len(key)
         if request_id is None and retry is None:
             return await self._group.propose(command, size_bytes, timeout)
-        thing = f"kv\0{self._ns}\0{key}"
+        scope = f"kv\0{self._ns}\0{key}"
         return await self._group.once.propose(
-            thing, command, size_bytes, timeout, request_id, retry
+            scope, command, size_bytes, timeout, request_id, retry
         )
 
     async def delete(

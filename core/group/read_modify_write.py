@@ -70,10 +70,10 @@ async def change(
                 began = group.clock.monotonic()
                 row = await group.large.current_row(row, ns, timeout and left())
                 until += transfer_s(began)
-            thing = f"update\0{ns}\0{key}\0{tries}"
+            scope = f"update\0{ns}\0{key}\0{tries}"
             encoded, written, lease = b"", IDS_MAX, 0  # never matches: only fetches a stored result
             if name is None or not await group.read(
-                "local", left(), Machine.knows_request, key_of(thing, name)
+                "local", left(), Machine.knows_request, key_of(scope, name)
             ):
                 present = default if row is None else codec.read_value(row.value, "key", key)
                 encoded = _next(fn, present)
@@ -95,7 +95,7 @@ async def change(
                 index, term, answer = await group.propose(command, size_bytes, left())
             else:
                 index, term, answer = await once.propose(
-                    thing, command, size_bytes, left(), name, retry
+                    scope, command, size_bytes, left(), name, retry
                 )
             revision, held, found = results.raise_for(answer, f"change {key!r}")
             if held:

@@ -195,9 +195,9 @@ class Registry:
         """Propose a command on `name`, under a request ID if needed, and return its result."""
         if request_id is None and retry is None:
             return (await self._group.propose(command, size_bytes, timeout))[2]
-        thing = f"name\0{name}"
+        scope = f"name\0{name}"
         return (
-            await self._group.once.propose(thing, command, size_bytes, timeout, request_id, retry)
+            await self._group.once.propose(scope, command, size_bytes, timeout, request_id, retry)
         )[2]
 
     async def whereis(

@@ -101,8 +101,8 @@ async def _write_on_lease(
     change: WriteKeywords,
 ) -> Applied:
     """Grant a lease, call `write`, and revoke whichever lease is left empty."""
-    thing = f"ttl\0{ns}\0{key}"
-    mark = int.from_bytes(blake2b(thing.encode(), digest_size=MARK_BYTES).digest())
+    scope = f"ttl\0{ns}\0{key}"
+    mark = int.from_bytes(blake2b(scope.encode(), digest_size=MARK_BYTES).digest())
     name = change["request_id"] = transport.once.name(change.get("request_id"), change.get("retry"))
 
     async def attempt(seconds: float) -> Applied:
@@ -120,7 +120,7 @@ async def _write_on_lease(
             _, _, answer = await (
                 transport.propose(grant, LEASE_BYTES, left())
                 if name is None
-                else transport.once.propose(f"{draws}{thing}", grant, LEASE_BYTES, left(), name)
+                else transport.once.propose(f"{draws}{scope}", grant, LEASE_BYTES, left(), name)
             )
         lease = results.raise_for(answer, f"the ttl of {key!r}")[1]
         before = await transport.read("local", left(), Machine.kv_get, key, ns)

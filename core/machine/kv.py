@@ -211,16 +211,16 @@ class KvSpace:
         else:
             create, _, version, before = _unpack_from(data)
             version += 1
-        field = shown = 0
+        field = event_lease = 0
         if lease:
             field = self._field(lease, before)
-            shown = field if field < DEADLINE else TTL_LEASE
+            event_lease = field if field < DEADLINE else TTL_LEASE
         if field != before:
             self._move(before, field, stored)
         if self.large.count:
             self.large.replace(data or b"", value)
         self._put(KV, stored, _pack(create, revision, version, field) + value)
-        self._fx.events += (revision, "kv.put", ns, key, value, version, shown, b"")
+        self._fx.events += (revision, "kv.put", ns, key, value, version, event_lease, b"")
         return version
 
     def _field(self, lease: int | Ttl, before: int) -> int:

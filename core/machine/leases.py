@@ -78,10 +78,10 @@ class Leases:
     def _end(self, record: LeaseRecord, kind: str) -> Result:
         fx = self._fx
         revision = fx.next_revision()
-        things = self._attachments.take_all(record.id)
+        attachments = self._attachments.take_all(record.id)
         self.count -= 1
         fx.lease_changes.append((record.id, 0, record.generation))
         fx.event(kind, str(record.id), None, record.generation, record.id)
-        for thing, key in things:
-            self._on_gone[thing](record.id, key)
-        return [revision, len(things)]
+        for attached_kind, key in attachments:
+            self._on_gone[attached_kind](record.id, key)
+        return [revision, len(attachments)]

@@ -89,12 +89,12 @@ class Authority:
         return draft.issuer_name(self.certificate.subject).sign(self.key, hashes.SHA256())
 
 
-def pem_of(thing: x509.Certificate | Key) -> bytes:
+def pem_of(item: x509.Certificate | Key) -> bytes:
     """Encode a certificate, or an unencrypted key, as PEM."""
     pem = serialization.Encoding.PEM
-    if isinstance(thing, x509.Certificate):
-        return thing.public_bytes(pem)
-    return thing.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    if isinstance(item, x509.Certificate):
+        return item.public_bytes(pem)
+    return item.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
 
 
 def _draft(

@@ -213,7 +213,7 @@ class AgentComponents:
         )
         self.backups = StateCopies(context)
         self.goals = LatencyTargets(context, self.classes, topics.events.emit)
-        self.supervisor = HealthMonitor(context, self.activations.here, self.restarts, self.backups)
+        self.supervisor = HealthMonitor(context, self.activations.live, self.restarts, self.backups)
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.local_runs.has]
         self.activations.when_gone += [
@@ -256,7 +256,7 @@ class AgentComponents:
             lease=self.lease,
             candidates=self.placement.candidates,
             move=self.migration.move,
-            here=self.activations.here,
+            live=self.activations.live,
         )
         self.minority = Minority(
             context,

@@ -57,7 +57,7 @@ class AgentEngine:
             context, queues, topics, check_hosts=self._check_hosts, statistics=self.statistics
         )
         self.facade = self.parts.agents
-        self.here = self.parts.activations.here
+        self.live = self.parts.activations.live
         self.tenancy = self.parts.lease
         self._watchdog: Watchdog | None = None
         self._beat: Timer | None = None
@@ -199,7 +199,7 @@ class AgentEngine:
         """
         parts = self.parts
         for name, record, _ in changes:
-            if record is not None or name in self.here:
+            if record is not None or name in self.live:
                 continue
             former = parts.directory.cached(name)
             if former is not None and parts.lease.covers(former):
@@ -233,7 +233,7 @@ class AgentEngine:
         parts.hosts.refresh()
         parts.lease.on_snapshot_installed()
         parts.activations.on_changes(
-            [(name, machine.agent(name), "stopped") for name in list(self.here)]
+            [(name, machine.agent(name), "stopped") for name in list(self.live)]
         )
         parts.placement.on_snapshot_installed()
         parts.reminders.on_snapshot_installed()
@@ -335,7 +335,7 @@ class AgentEngine:
         """Stop the agents and revoke the lease, so that other hosts can take over at once."""
         parts = self.parts
         if self._started and not self._stopped:
-            await parts.restarts.hand_back(self.here.values())
+            await parts.restarts.hand_back(self.live.values())
             parts.local_runs.stop()  # or the runs would reactivate their agents
             await parts.activations.close()
             await parts.activations.crashes.close()

@@ -190,7 +190,7 @@ async def list_stores(call: Call, request: Empty) -> Stores:
             epoch=0 if ring is None else ring.epoch,
             hosts=[] if ring is None else list(ring.hosts),
             moving_from=None if ring is None or ring.before is None else list(ring.before),
-            moves=stores.mover.statistics(),
+            moves=stores.rebalancer.statistics(),
         ),
         log={name: log[name] for name in ("retained_records", "retained_bytes")},
         peers=peers,

@@ -128,25 +128,27 @@ class RemoteJobs:
                 )
 
     async def put(
-        self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
+        self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
     ) -> View | None:
         """See `Jobs.put`. Every release has the call for a job without a key or an expiry."""
-        is_plain = how.key is None and how.expires_s is None
-        if not is_plain or (how.declared and not self._is_old()):
+        is_plain = options.key is None and options.expires_s is None
+        if not is_plain or (options.declared and not self._is_old()):
             try:  # a single job that has no room raises `Overloaded`
-                sent = queue, [(id_, data)], tuple(how)
+                sent = queue, [(id_, data)], tuple(options)
                 _, known = put_outcome(await self._link.change("jobs.put_many", left_s, *sent))
                 return known[0] if known else None
             except Unsupported:
                 self._old = self._link.connection
             if not is_plain:
                 raise _too_old("a job with key= or expires=")
-        return await self._link.change("jobs.put", left_s, queue, id_, data, how[:3])
+        return await self._link.change("jobs.put", left_s, queue, id_, data, options[:3])
 
     async def put_many(
-        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
+        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions
     ) -> int | tuple[int, list[View]]:
-        return await self._new_call("put_many()", "jobs.put_many", left_s, queue, jobs, tuple(how))
+        return await self._new_call(
+            "put_many()", "jobs.put_many", left_s, queue, jobs, tuple(options)
+        )
 
     async def purge(self, left_s: float, queue: str, status: str, after: Any, delete: bool) -> Any:
         what = "delete()" if delete else "purge()"
@@ -230,15 +232,15 @@ class RemoteJobs:
         return jobs
 
     async def settle(
-        self, left_s: float, queue: str, id_: str, token: int, how: tuple[Verb, Any]
+        self, left_s: float, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]
     ) -> None:
         """See `Jobs.settle`."""
         if not self._is_old():
             try:
-                return await self._change("jobs.report", left_s, queue, id_, token, how)
+                return await self._change("jobs.report", left_s, queue, id_, token, verdict)
             except Unsupported:
                 self._old = self._link.connection
-        verb, payload = how
+        verb, payload = verdict
         if verb == "decline" or (verb == "release" and payload):
             await asyncio.sleep(OLD_HOST_S if verb == "decline" else min(payload, OLD_HOST_S))
             verb, payload = "release", None

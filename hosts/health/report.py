@@ -126,13 +126,13 @@ class DetailCollector:
 
 def _agents(runtime: Runtime) -> dict[str, Any]:
     parts = runtime.agents.parts
-    busy = [one for one in parts.activations.here.values() if one.queue or one.turn]
+    busy = [one for one in parts.activations.live.values() if one.queue or one.turn]
     fullest = nlargest(BUSIEST_AGENTS, busy, key=lambda one: len(one.queue))
     turns = {one: -one.turn.started_at for one in busy if one.turn}
     longest = nlargest(BUSIEST_AGENTS, turns, key=turns.__getitem__)
     methods = (row for row in parts.goals.statistics() if row["calls"])
     return {
-        "in_memory": len(parts.activations.here),
+        "in_memory": len(parts.activations.live),
         "waiting": sum(len(one.queue) for one in busy),
         "moves": parts.migration.statistics()["moved_total"],
         "restarts": parts.restarts.statistics()["restarts_total"],
@@ -151,7 +151,7 @@ def _agents(runtime: Runtime) -> dict[str, Any]:
 def _store_moves(runtime: Runtime) -> dict[str, Any] | None:
     if not runtime.stores.is_open:
         return None
-    moves: Any = runtime.stores.mover.statistics()
+    moves: Any = runtime.stores.rebalancer.statistics()
     return {
         "epoch": moves["gaining"]["epoch"],
         "ready": moves["gaining"]["ready"],

@@ -1,7 +1,7 @@
 """Gets jobs for the idle workers of one stage, and sends the reports of those that have finished.
 
 One request is in flight at a time. It carries all reports and asks for a job for each idle worker.
-Without reports, the feed asks only when it is its turn, so idle processes do not compete. If its
+Without reports, the fetcher asks only when it is its turn, so idle processes do not compete. If its
 terms accept offers, its turn can bring the jobs themselves, which its next request confirms.
 
 Invariant: a job that was taken reaches a worker or is handed back, also after a cancellation.
@@ -28,11 +28,11 @@ LAST_CALL_S: Final = 1.0
 CONFIRM_S: Final = 0.1
 """How long the confirmation of an offer waits for a report with which it can share a command."""
 HEAD_START_S: Final = 0.25
-"""How long a feed whose worker could not read a job leaves new jobs to other processes."""
+"""How long a fetcher whose worker could not read a job leaves new jobs to other processes."""
 
 
 class Process(Protocol):
-    """The parts of `Workers` that a feed uses."""
+    """The parts of `Workers` that a fetcher uses."""
 
     source: Source
     isolation: Isolation
@@ -58,7 +58,7 @@ class JobFetcher:
         terms: The take to send, apart from its count, taker and mode. If its `process` is 0, the
             jobs run elsewhere, so neither a suspect nor a shutdown holds them back.
         on_idle: Called when nobody waits and all reports are confirmed.
-        capacity: A limit that this feed shares with others. Jobs beyond it are handed back.
+        capacity: A limit that this fetcher shares with others. Jobs beyond it are handed back.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class JobFetcher:
         self._woken: asyncio.Future[int | None] | None = None
         self._has_ended = False
         self._is_listed = False
-        """Whether the queue expects this feed to ask when its turn comes."""
+        """Whether the queue expects this fetcher to ask when its turn comes."""
         self._confirming: asyncio.TimerHandle | None = None
         """Set from an offer until the next request."""
         self._head_start_until = 0.0
@@ -143,7 +143,7 @@ class JobFetcher:
                 elif turn is None or self._unsent:
                     continue
                 elif self._capacity and not self._is_listed and not self._jobs_to_ask():
-                    # A listed feed first asks for no jobs, so that others need not wait for it.
+                    # A listed fetcher first asks for no jobs, so that others need not wait for it.
                     self._capacity.blocked[self.wake] = None
                 else:
                     await self._workers.spawn(self._exchange([], turn))
@@ -193,7 +193,7 @@ class JobFetcher:
         return min(count, self._capacity.room_for(self.wake)) if self._capacity else count
 
     async def _wait_turn(self) -> Turn | None:
-        """Wait for this feed's turn. After `wake`, return its argument."""
+        """Wait for this fetcher's turn. After `wake`, return its argument."""
         source, terms = self._workers.source, self._terms
         woken = self._woken = self._loop.create_future()
         if not self._waiting:
@@ -236,7 +236,7 @@ class JobFetcher:
             self._terms = self._terms.with_offers(self._workers.new_id())
 
     async def _leave_list(self) -> None:
-        """Spare the others the wait for this feed's turn."""
+        """Spare the others the wait for this fetcher's turn."""
         self._is_listed = False
         take = self._terms._replace(count=0, taker=self._workers.new_id())
         self._renew_waiter()

@@ -186,17 +186,17 @@ class Worker:
                 job, place = _Job(self._home, taken[0]), taken[1]
                 try:
                     if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
-                        how, threads = await self._do_large(job, stage, taken[0])
+                        verdict, threads = await self._do_large(job, stage, taken[0])
                     else:
-                        how, threads = await self._do(job, stage, taken[0].get("on", ""))
-                    if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:
-                        how = await self._upload(job, stage, how[1])
+                        verdict, threads = await self._do(job, stage, taken[0].get("on", ""))
+                    if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
+                        verdict = await self._upload(job, stage, verdict[1])
                     if threads:
-                        await self._outlast(job, how, threads, me)
+                        await self._outlast(job, verdict, threads, me)
                         place.leave()
                     else:  # the report and the request for the next job share a command
-                        feed = workers.feed(queue, terms, capacity)
-                        reported = feed.post((job.id, job.token, *how), place)
+                        fetcher = workers.fetcher(queue, terms, capacity)
+                        reported = fetcher.post((job.id, job.token, *verdict), place)
                 except BaseException:
                     place.leave()
                     raise
@@ -209,13 +209,13 @@ class Worker:
     async def _outlast(
         self,
         job: Job[Any],
-        how: Verdict,
+        verdict: Verdict,
         threads: list[asyncio.Future[None]],
         me: asyncio.Task[Any],
     ) -> None:
         """Report an attempt whose threads are still running, and wait for them."""
         with suppress(JobLost):
-            await self._workers.report(self._home.name, job.id, job.token, how)
+            await self._workers.report(self._home.name, job.id, job.token, verdict)
         if not self._is_stopping:
             self._idle[me] = None
             log.warning(
@@ -226,17 +226,17 @@ class Worker:
             await asyncio.wait(threads)
 
     async def _do_large(
-        self, job: Job[Any], stage: Stage, shown: View
+        self, job: Job[Any], stage: Stage, view: View
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Like `_do`, for a job whose value must be loaded first."""
         try:
             with self._renewing(job, stage):
-                shown = await self._home.wait_for_value(shown)
+                view = await self._home.wait_for_value(view)
         except Collected as error:
             return self._decline(job, error), []
         if self._is_stopping:
             return ("release", None), []
-        return await self._do(_Job(self._home, shown), stage, shown.get("on", ""))
+        return await self._do(_Job(self._home, view), stage, view.get("on", ""))
 
     async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
@@ -280,26 +280,28 @@ class Worker:
         try:
             await attempt.ended
             if work.done():
-                how = _outcome(job, stage, on, work)
+                verdict = _outcome(job, stage, on, work)
             else:
                 work.cancel()
                 await asyncio.wait([work], timeout=CLEAN_UP_S)
-                how = _interrupted(job, stage, work)
+                verdict = _interrupted(job, stage, work)
         except asyncio.CancelledError:  # the event loop is ending all its tasks
             work.cancel()
             await asyncio.wait([work], timeout=CLEAN_UP_S)
             with suppress(QuorateError):
-                how = _interrupted(job, stage, work)
-                if how[0] == "finish" and len(how[1]) > VALUE_BYTES_MAX:  # no time to upload it
-                    how = "release", 0
-                await self._home.jobs.settle(CLEAN_UP_S, self._home.name, job.id, job.token, how)
+                verdict = _interrupted(job, stage, work)
+                if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
+                    verdict = "release", 0  # no time to upload it
+                await self._home.jobs.settle(
+                    CLEAN_UP_S, self._home.name, job.id, job.token, verdict
+                )
             raise
         finally:
             del self._attempts[attempt]
             work.cancel()
             if attempt.renewing is not None:
                 attempt.renewing.cancel()
-        return how, threads and [thread for thread in threads if not thread.done()]
+        return verdict, threads and [thread for thread in threads if not thread.done()]
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s

@@ -38,27 +38,27 @@ class QueueRef(NamedTuple):
             return data
         return await self.transport.large.upload(data, change.get("timeout"), change.get("retry"))
 
-    async def with_value(self, shown: View, timeout: float | None = None) -> View:
+    async def with_value(self, view: View, timeout: float | None = None) -> View:
         """Return a job with its large value, if it has one. Raises `Collected`, `Unavailable`."""
-        return shown | {"data": await self.transport.large.load(shown["data"], timeout)}
+        return view | {"data": await self.transport.large.load(view["data"], timeout)}
 
-    async def wait_for_value(self, shown: View) -> View:
+    async def wait_for_value(self, view: View) -> View:
         """Like `with_value`, but wait while the cluster is unavailable."""
         what = f"loading a large job of queue {self.name!r}"
-        return await with_retries(self.transport.error_log, what, partial(self.with_value, shown))
+        return await with_retries(self.transport.error_log, what, partial(self.with_value, view))
 
     async def current(
         self, read: Callable[[], Awaitable[View]], load: Callable[[View], Awaitable[View]]
     ) -> View:
         """Read a job and load its value. Start again if the value was replaced meanwhile."""
-        shown = await read()
-        while is_reference(reference := shown["data"]):
+        view = await read()
+        while is_reference(reference := view["data"]):
             try:
-                return await load(shown)
+                return await load(view)
             except Collected:
-                if (shown := await read())["data"] == reference:
+                if (view := await read())["data"] == reference:
                     raise
-        return shown
+        return view
 
 
 class Job(Awaitable[Any], Generic[T]):
@@ -89,24 +89,24 @@ class Job(Awaitable[Any], Generic[T]):
         ```
     """
 
-    def __init__(self, home: QueueRef, shown: View) -> None:
+    def __init__(self, home: QueueRef, view: View) -> None:
         self._home = home
-        self._data: bytes = shown["data"]
+        self._data: bytes = view["data"]
         self._taken = False
-        self._has_lost_worker = "deaths" in shown
-        self._held_until: float = shown.get("held_until", 0.0)
-        self._was_read = "status" in shown
-        self.id: str = shown["id"]
-        self.status: str = shown.get("status", "waiting")
-        self.stage: int = shown.get("stage", 0)
-        self.token: int = shown.get("token", 0)
+        self._has_lost_worker = "deaths" in view
+        self._held_until: float = view.get("held_until", 0.0)
+        self._was_read = "status" in view
+        self.id: str = view["id"]
+        self.status: str = view.get("status", "waiting")
+        self.stage: int = view.get("stage", 0)
+        self.token: int = view.get("token", 0)
         """A fencing token for external systems. It grows each time the job is taken."""
-        self.errors: list[str] = list(shown.get("errors", ()))
+        self.errors: list[str] = list(view.get("errors", ()))
         """The last ten errors."""
-        self.attempts: int = shown.get("failures", len(self.errors))
+        self.attempts: int = view.get("failures", len(self.errors))
         """How many attempts at the current stage have failed and were counted."""
-        self.carried: Any = shown.get("carried")
-        self.key: str | None = shown.get("key") or None
+        self.carried: Any = view.get("carried")
+        self.key: str | None = view.get("key") or None
         """The `key` with which the job was put."""
 
     @property
@@ -133,15 +133,15 @@ class Job(Awaitable[Any], Generic[T]):
 
     def __await__(self) -> Generator[Any, None, Any]:
         home = self._home
-        shown = yield from home.jobs.ended(home.name, self.id).__await__()
-        if shown["status"] == "done" and is_reference(shown["data"]):
+        view = yield from home.jobs.ended(home.name, self.id).__await__()
+        if view["status"] == "done" and is_reference(view["data"]):
             ended = partial(home.jobs.ended, home.name, self.id)
-            shown = yield from home.current(ended, home.wait_for_value).__await__()
-        self.errors = list(shown["errors"])
-        self.attempts = shown.get("failures", len(self.errors))
-        if shown["status"] == "failed":
+            view = yield from home.current(ended, home.wait_for_value).__await__()
+        self.errors = list(view["errors"])
+        self.attempts = view.get("failures", len(self.errors))
+        if view["status"] == "failed":
             raise JobFailed(f"job {self.id!r} was dead-lettered; its last error: {self.errors[-1]}")
-        return codec.decode_value(shown["data"])
+        return codec.decode_value(view["data"])
 
     def taken_with(self, token: int) -> Self:
         """Let this handle finish a job that another process took with `token`."""

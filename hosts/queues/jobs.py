@@ -166,37 +166,37 @@ class Jobs:
             await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, rules))
 
     async def put(
-        self, left_s: float, queue: str, id_: str, data: bytes, how: PutOptions
+        self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
     ) -> View | None:
         """Add a job, or return the stored one if the ID is known. Raises `Overloaded`.
 
         The queue's name, the ID and the size must be valid.
         """
-        job = (id_, data, _options(how))
-        if how.key is not None or how.expires_s is not None:
+        job = (id_, data, _options(options))
+        if options.key is not None or options.expires_s is not None:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
         if len(data) == REFERENCE_BYTES and is_reference(data):
             # It gets its own command, which fails if the upload is gone.
-            outcome = (await self._send_puts(left_s, queue, [(job, how.declared)])).get(0)
+            outcome = (await self._send_puts(left_s, queue, [(job, options.declared)])).get(0)
         else:
             key = queue, round(left_s / TIMEOUT_STEP_S)
-            outcome = await self._puts.add(key, (job, how.declared), size_of_job(job), left_s)
+            outcome = await self._puts.add(key, (job, options.declared), size_of_job(job), left_s)
         if outcome == "full":
             raise checks.full(queue)
         return outcome
 
     async def put_many(
-        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], how: PutOptions
+        self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions
     ) -> tuple[int, list[View]]:
         """Add jobs as in `put`, with one command.
 
         Returns:
             How many from the front had room, and the stored jobs whose IDs were known.
         """
-        options = _options(how)
-        if how.key is not None or how.expires_s is not None:
+        encoded = _options(options)
+        if options.key is not None or options.expires_s is not None:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
-        puts: list[Put] = [((*job, options), how.declared) for job in jobs]
+        puts: list[Put] = [((*job, encoded), options.declared) for job in jobs]
         outcomes = await self._send_puts(left_s, queue, puts)
         count = min(
             (at for at, outcome in outcomes.items() if outcome == "full"), default=len(jobs)
@@ -222,14 +222,14 @@ class Jobs:
         for at in known:
             # A later entry may have deleted the job. Awaiting its handle then raises `NotFound`.
             if stored := self._find(queue, jobs[at][0]):
-                outcomes[at] = self._shown(queue, jobs[at][0], *stored)
+                outcomes[at] = self._view(queue, jobs[at][0], *stored)
         return outcomes
 
-    async def options_for_outbox(self, left_s: float, how: PutOptions) -> Options | None:
+    async def options_for_outbox(self, left_s: float, options: PutOptions) -> Options | None:
         """Validate the options of jobs that leave with a turn's commit. See `outbox.py`."""
-        options = _options(how)
+        encoded = _options(options)
         await self._require_commands(left_s, "a job with delivery=")
-        return options
+        return encoded
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into their queue, as far as it has room."""
@@ -251,7 +251,7 @@ class Jobs:
         for id_ in ids:
             entry = stored.get(queue, id_)
             if entry and (row := entry[0]).status == "running" and row.taker == taker:
-                job = self._shown(queue, id_, *entry)
+                job = self._view(queue, id_, *entry)
                 job["on"] = on = stored.rules(queue).of_stage(row.stage).on if on is None else on
                 yield row, job
 
@@ -298,14 +298,14 @@ class Jobs:
         return jobs
 
     async def settle(
-        self, left_s: float, queue: str, id_: str, token: int, how: tuple[Verb, Any]
+        self, left_s: float, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]
     ) -> None:
         """Apply what the taker of a job reports. See `Verb`.
 
         Raises:
             JobLost: A result or an extension came too late.
         """
-        report = checked_report(id_, token, *how)
+        report = checked_report(id_, token, *verdict)
         key = checks.name(queue), round(left_s / TIMEOUT_STEP_S)
         if not await self._reports.add(key, report, size_of(report), left_s):
             raise JobLost(
@@ -320,8 +320,8 @@ class Jobs:
 
     # --- inspection and administration ------------------------------------------------------------
 
-    def _shown(self, queue: str, id_: str, row: JobRow, data: bytes) -> View:
-        shown: View = {
+    def _view(self, queue: str, id_: str, row: JobRow, data: bytes) -> View:
+        view: View = {
             "id": id_,
             "status": row.status,
             "stage": row.stage,
@@ -332,11 +332,11 @@ class Jobs:
             "data": data,
         }
         if row.key:
-            shown["key"] = row.key
+            view["key"] = row.key
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))
-            shown.update(deaths=row.deaths, is_suspect=is_suspect, revision=row.revision)
-        return shown
+            view.update(deaths=row.deaths, is_suspect=is_suspect, revision=row.revision)
+        return view
 
     def _find(self, queue: str, id_: str) -> tuple[JobRow, bytes] | None:
         """Return a job and its value from the local state. A job in the outbox is waiting."""
@@ -353,7 +353,7 @@ class Jobs:
         if (stored := self._find(checks.name(queue), checks.job_id(id_))) is None:
             raise _not_found(queue, id_)
         on = machine.jobs.rules(queue).of_stage(stored[0].stage).on
-        return self._shown(queue, id_, *stored) | {"on": on}
+        return self._view(queue, id_, *stored) | {"on": on}
 
     async def ended(self, queue: str, id_: str) -> View:
         """Wait until a job is done or dead-lettered, and return it. Raises `NotFound`."""
@@ -373,7 +373,7 @@ class Jobs:
             stored = self._find(queue, id_)
         if stored is None:
             raise _not_found(queue, id_)
-        return self._shown(queue, id_, *stored)
+        return self._view(queue, id_, *stored)
 
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> None:
         """Requeue a failed job. Raises `NotFound`, `Refused`."""
@@ -423,10 +423,10 @@ class Jobs:
         while rows := group.machine.jobs.rows(queue, after, CHECK_ROWS):
             for after, row in rows:
                 if status in ("", row.status) and (job := group.machine.jobs.get(queue, after)):
-                    shown = self._shown(queue, after, *job)
-                    if not budget.take(shown):
+                    view = self._view(queue, after, *job)
+                    if not budget.take(view):
                         return jobs, jobs[-1]["id"]
-                    jobs.append(shown)
+                    jobs.append(view)
                     if len(jobs) == limit:
                         return jobs, after
             await asyncio.sleep(0)
@@ -464,19 +464,19 @@ class Jobs:
             self._gathered = None
 
 
-def _options(how: PutOptions) -> Options | None:
-    if how[:-1] == PLAIN:
+def _options(options: PutOptions) -> Options | None:
+    if options[:-1] == PLAIN:
         return None
-    delay_ms = int(1000 * checks.seconds("delay", how.delay_s, 0))
+    delay_ms = int(1000 * checks.seconds("delay", options.delay_s, 0))
     expires_ms = 0
-    if how.expires_s is not None:
-        expires_ms = int(1000 * checks.seconds("expires", how.expires_s, 0.001))
+    if options.expires_s is not None:
+        expires_ms = int(1000 * checks.seconds("expires", options.expires_s, 0.001))
         if expires_ms <= delay_ms:
             raise UsageError("expires= counts from the put, so it must be longer than delay=")
-    if how.carried is not None:
-        check_carried(how.carried)
-    key = "" if how.key is None else checks.job_key(how.key)
-    return checks.priority(how.priority), delay_ms, expires_ms, key, how.carried
+    if options.carried is not None:
+        check_carried(options.carried)
+    key = "" if options.key is None else checks.job_key(options.key)
+    return checks.priority(options.priority), delay_ms, expires_ms, key, options.carried
 
 
 def checked_report(id_: str, token: int, verb: Verb, payload: Any) -> Report:

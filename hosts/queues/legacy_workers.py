@@ -39,7 +39,7 @@ class LegacyWorkers:
         while True:
             async with search:
                 job = await self._take_after_large(queue, terms)
-            if job := job or await workers.feed(queue, terms).next():
+            if job := job or await workers.fetcher(queue, terms).next():
                 if not is_reference(job["data"]):
                     return job
                 await shield(workers.hand_back(queue, [job]))  # it has just reached the front

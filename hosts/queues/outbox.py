@@ -56,7 +56,7 @@ def committing_turn(delivery: str | None) -> Turn | None:
 async def put_in_run(
     queue: str,
     values: Sequence[bytes],
-    how: PutOptions,
+    options: PutOptions,
     change: WriteKeywords,
     put: Callable[[WriteKeywords], Awaitable[object]],
 ) -> str:
@@ -68,7 +68,7 @@ async def put_in_run(
     scope, asked_id = current_scope(), change.get("request_id")
     if scope is None or not scope.records("put"):
         return ""
-    content = content_of(f"queue {queue!r}", [how.key, asked_id], *values)
+    content = content_of(f"queue {queue!r}", [options.key, asked_id], *values)
     return await scope.put(scope.name("put", content), content, change, put)
 
 
@@ -106,7 +106,7 @@ class JobOutbox(LeaderTask):
         home: QueueRef,
         values: Sequence[bytes],
         stored: Sequence[bytes],
-        how: PutOptions,
+        options: PutOptions,
     ) -> list[Job[Any]]:
         """Add jobs to a turn's commit. After an error, none has been added.
 
@@ -120,19 +120,19 @@ class JobOutbox(LeaderTask):
             )
         if holder.degraded:
             raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot commit a job")
-        options = await self._jobs.options_for_outbox(left_s, how)
+        encoded = await self._jobs.options_for_outbox(left_s, options)
         if self._room(home.name) < len(values):
             raise checks.full(home.name)
-        shown: list[View] = [{"id": self._id(), "data": one, "key": how.key} for one in values]
+        views: list[View] = [{"id": self._id(), "data": one, "key": options.key} for one in values]
         rows = [
-            (outbox_key(home.name, one["id"]), codec.dumps([data, options]))
-            for one, data in zip(shown, stored, strict=True)
+            (outbox_key(home.name, one["id"]), codec.dumps([data, encoded]))
+            for one, data in zip(views, stored, strict=True)
         ]
         buffer = holder.state.begin(turn)
         buffer.tell_all(rows, OUTBOX)
         buffer.uploads += tuple(filter(is_reference, stored))
         turn.on_closed.append(partial(self._send_soon, home.name))
-        return [_TurnJob(home, one, turn) for one in shown]
+        return [_TurnJob(home, one, turn) for one in views]
 
     def _id(self) -> str:
         """Return a new ID. The outbox is read in ID order, which is the order of the puts."""
@@ -212,8 +212,8 @@ class JobOutbox(LeaderTask):
 class _TurnJob(Job[T]):
     """A job that exists only once its turn has committed."""
 
-    def __init__(self, home: QueueRef, shown: View, turn: Turn) -> None:
-        super().__init__(home, shown)
+    def __init__(self, home: QueueRef, view: View, turn: Turn) -> None:
+        super().__init__(home, view)
         self._turn = turn
 
     def _check_turn_ended(self) -> None:

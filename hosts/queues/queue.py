@@ -178,24 +178,24 @@ class Queue(Generic[T]):
                 have happened.
         """
         data = self._encoded(value)
-        how = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
+        options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         if (turn := committing_turn(delivery)) is not None:
-            return (await self._put_with(turn, [data], how, change))[0]
-        put = partial(self._put, data, how)
-        if delivery and (id_ := await put_in_run(self.name, [data], how, change, put)):
+            return (await self._put_with(turn, [data], options, change))[0]
+        put = partial(self._put, data, options)
+        if delivery and (id_ := await put_in_run(self.name, [data], options, change, put)):
             return RunJob(self._home, {"id": id_, "data": data, "key": key})
         return await put(change)
 
-    async def _put(self, data: bytes, how: PutOptions, change: WriteKeywords) -> Job[T]:
+    async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[T]:
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
 
         async def attempt(left_s: float) -> Job[T]:
             if self._unsaid:
                 left_s = await self._declare_rules(left_s)
-            if known := await self._jobs.put(left_s, self.name, id_, stored, how):
+            if known := await self._jobs.put(left_s, self.name, id_, stored, options):
                 return await self._stored_job(known, left_s)
-            return Job(self._home, {"id": id_, "data": data, "key": how.key})
+            return Job(self._home, {"id": id_, "data": data, "key": options.key})
 
         if change.keys() - {"timeout", "request_id"}:
             return await self._transport.once.again(attempt, **change)
@@ -205,16 +205,16 @@ class Queue(Generic[T]):
             error.request_id = id_
             raise
 
-    async def _stored_job(self, shown: View, timeout: float | None) -> Job[T]:
+    async def _stored_job(self, view: View, timeout: float | None) -> Job[T]:
         """Return the job that a put found, and fetch its value if the answer did not have it."""
-        if "data" in shown and not is_reference(shown["data"]):
-            return Job(self._home, shown)
+        if "data" in view and not is_reference(view["data"]):
+            return Job(self._home, view)
         try:
-            return await self.get(shown["id"], timeout=timeout)
+            return await self.get(view["id"], timeout=timeout)
         except (Unavailable, Overloaded, NotFound) as error:
             # This call may have added the job itself, in an attempt whose answer was lost.
             raise OutcomeUnknown(
-                f"queue {self.name!r} had job {shown['id']!r}, but it could not be read: {error}"
+                f"queue {self.name!r} had job {view['id']!r}, but it could not be read: {error}"
             ) from error
 
     async def put_many(
@@ -255,12 +255,12 @@ class Queue(Generic[T]):
         """
         if isinstance(values, str | bytes | dict) or not hasattr(values, "__iter__"):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
-        how = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
+        options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         data = [self._encoded(value) for value in values]
         if (turn := committing_turn(delivery)) is not None:
-            return await self._put_with(turn, data, how, change)
-        put = partial(self._put_many, data, how)
-        if delivery and (id_ := await put_in_run(self.name, data, how, change, put)):
+            return await self._put_with(turn, data, options, change)
+        put = partial(self._put_many, data, options)
+        if delivery and (id_ := await put_in_run(self.name, data, options, change, put)):
             return [
                 RunJob(self._home, {"id": f"{id_}:{at}", "data": encoded, "key": key})
                 for at, encoded in enumerate(data)
@@ -268,7 +268,7 @@ class Queue(Generic[T]):
         return await put(change)
 
     async def _put_many(
-        self, values: list[bytes], how: PutOptions, change: WriteKeywords
+        self, values: list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[Job[T]]:
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
@@ -277,7 +277,7 @@ class Queue(Generic[T]):
             (id_, data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change))
             for id_, data in jobs
         ]
-        unsent, added, known = chunks(stored, how), 0, dict[str, View]()
+        unsent, added, known = chunks(stored, options), 0, dict[str, View]()
 
         async def attempt(left_s: float) -> None:
             nonlocal added
@@ -288,7 +288,7 @@ class Queue(Generic[T]):
                 chunk = unsent[0]
                 left_s = max(0.0, until - now())
                 count, existing = put_outcome(
-                    await self._jobs.put_many(left_s, self.name, chunk, how)
+                    await self._jobs.put_many(left_s, self.name, chunk, options)
                 )
                 known.update((job["id"], job) for job in existing)
                 added += count
@@ -302,7 +302,7 @@ class Queue(Generic[T]):
             return [
                 await self._stored_job(known[id_], change.get("timeout"))
                 if id_ in known
-                else Job(self._home, {"id": id_, "data": data, "key": how.key})
+                else Job(self._home, {"id": id_, "data": data, "key": options.key})
                 for id_, data in jobs
             ]
         except (Unavailable, Overloaded) as error:
@@ -313,7 +313,7 @@ class Queue(Generic[T]):
             raise
 
     async def _put_with(
-        self, turn: Turn, values: Sequence[bytes], how: PutOptions, change: WriteKeywords
+        self, turn: Turn, values: Sequence[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[Job[T]]:
         """Add jobs to the commit of a turn."""
         if change.get("request_id") is not None:
@@ -326,7 +326,7 @@ class Queue(Generic[T]):
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
         left_s = await self._declare_rules(self._transport.seconds(change.get("timeout")))
         stored = [await self._home.stored(data, change) for data in values]
-        return await outbox.add(left_s, turn, self._home, values, stored, how)
+        return await outbox.add(left_s, turn, self._home, values, stored, options)
 
     def _encoded(self, value: T) -> bytes:
         what = f"a job of queue {self.name!r}"
@@ -367,12 +367,12 @@ class Queue(Generic[T]):
                     raise StopAsyncIteration
                 await self._declare()
                 with workers.declaring(self.name, self._rules):
-                    shown = await workers.take_by_hand(self.name, ttl_s, wait=wait)
-            if shown is None:
+                    view = await workers.take_by_hand(self.name, ttl_s, wait=wait)
+            if view is None:
                 raise StopAsyncIteration
-            if is_reference(shown["data"]):
-                shown = await _load_taken(self._home, shown)
-            return Job[T](self._home, shown).taken_with(shown["token"])
+            if is_reference(view["data"]):
+                view = await _load_taken(self._home, view)
+            return Job[T](self._home, view).taken_with(view["token"])
 
         return _JobIterator(take)
 
@@ -473,7 +473,7 @@ class Queue(Generic[T]):
         async def read(after: str) -> Page[Job[T]]:
             left_s = self._transport.seconds(None)
             jobs, last = await self._jobs.page(left_s, self.name, status, after, limit)
-            return Page([Job(self._home, shown) for shown in jobs], last)
+            return Page([Job(self._home, view) for view in jobs], last)
 
         return Pages(read, after)
 
@@ -548,13 +548,13 @@ async def declare_for_http(queue: Queue[T], timeout_s: float) -> None:
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
-async def _load_taken(home: QueueRef, shown: View) -> View:
+async def _load_taken(home: QueueRef, view: View) -> View:
     """Load the large value of a job that was just taken. Hand the job back if that fails."""
     try:
-        return await home.wait_for_value(shown)
+        return await home.wait_for_value(view)
     except BaseException:
-        home.jobs.workers.on_settled(home.name, shown["id"], shown["token"], "release")
-        home.jobs.workers.hand_back(home.name, [shown])
+        home.jobs.workers.on_settled(home.name, view["id"], view["token"], "release")
+        home.jobs.workers.hand_back(home.name, [view])
         raise
 
 
@@ -573,10 +573,10 @@ async def take_for_http(
     ttl_s = _take_ttl_s(ttl)
     if not wait and not (await queue.describe())["depth"]:
         return None
-    shown = await home.jobs.workers.take_for_other(home.name, 0, ttl_s, confirm=confirm, wait=wait)
-    if shown is not None and is_reference(shown["data"]):
-        shown = await _load_taken(home, shown)
-    return None if shown is None else Job[T](home, shown).taken_with(shown["token"])
+    view = await home.jobs.workers.take_for_other(home.name, 0, ttl_s, confirm=confirm, wait=wait)
+    if view is not None and is_reference(view["data"]):
+        view = await _load_taken(home, view)
+    return None if view is None else Job[T](home, view).taken_with(view["token"])
 
 
 async def purge_for_http(

@@ -50,7 +50,7 @@ class Source(Protocol):
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> list[View]: ...
     async def settle(
-        self, left_s: float, queue: str, id_: str, token: int, how: tuple[Verb, Any]
+        self, left_s: float, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]
     ) -> None: ...
     async def get(self, left_s: float, queue: str, id_: str) -> View: ...
 
@@ -66,10 +66,10 @@ def put_outcome(answer: int | tuple[int, list[View]]) -> tuple[int, list[View]]:
     return (answer, []) if isinstance(answer, int) else answer
 
 
-def chunks(jobs: Sequence[tuple[str, bytes]], how: PutOptions) -> list[list[tuple[str, bytes]]]:
+def chunks(jobs: Sequence[tuple[str, bytes]], options: PutOptions) -> list[list[tuple[str, bytes]]]:
     """Split new jobs, each an ID and a value, into lists that fit one command."""
     found: list[list[tuple[str, bytes]]] = []
-    size_bytes, extra_bytes = 0, 512 + len(codec.dumps(how.carried))
+    size_bytes, extra_bytes = 0, 512 + len(codec.dumps(options.carried))
     for job in jobs:
         size_bytes += len(job[1]) + extra_bytes
         if not found or len(found[-1]) == JOBS_MAX or size_bytes > BYTES_MAX:

@@ -65,7 +65,7 @@ class Workers:
         self._transport, self.source = transport, source
         self.roster = ConsumerRegistry(transport.clock.monotonic)
         self.isolation = Isolation(suspects or CrashIsolation())
-        self._feeds: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
+        self._fetchers: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
         """By queue, the options of the handles that are taking jobs."""
         self._running: dict[WorkerHandle, None] = {}
@@ -126,21 +126,21 @@ class Workers:
         waiter = own ^ (ttl_ms << 2 | confirm) or 1
         return Take(stage, 1, ttl_ms, 0, process, waiter, confirm)
 
-    def feed(self, queue: str, terms: Take, capacity: Capacity | None = None) -> JobFetcher:
-        """Return the feed for these terms. Use it at once, because an idle feed ends."""
+    def fetcher(self, queue: str, terms: Take, capacity: Capacity | None = None) -> JobFetcher:
+        """Return the fetcher for these terms. Use it at once, because an idle fetcher ends."""
         key = (queue, terms, capacity)
-        if (feed := self._feeds.get(key)) is None:
+        if (fetcher := self._fetchers.get(key)) is None:
             self._transport.own_loop.check()
             self._check_open()
-            feed = self._feeds[key] = JobFetcher(
-                self, queue, terms, lambda: self._feeds.pop(key), capacity
+            fetcher = self._fetchers[key] = JobFetcher(
+                self, queue, terms, lambda: self._fetchers.pop(key), capacity
             )
-        return feed
+        return fetcher
 
     def on_connected(self) -> None:
-        """Tell the feeds that their client has a new connection."""
-        for feed in self._feeds.values():
-            feed.on_connected()
+        """Tell the fetchers that their client has a new connection."""
+        for fetcher in self._fetchers.values():
+            fetcher.on_connected()
 
     def is_open(self) -> bool:
         """Return whether this process may start jobs."""
@@ -173,7 +173,7 @@ class Workers:
                 await self._wait_active()
                 await isolation.wait_open()
             if wait:
-                job = await self.feed(queue, terms, capacity).next()
+                job = await self.fetcher(queue, terms, capacity).next()
             elif (job := await self.take_now(queue, terms)) is None:
                 return None
             if job is None:
@@ -259,9 +259,9 @@ class Workers:
         self, queue: str, stage: int, ttl_s: float, *, confirm: bool = False, wait: bool = True
     ) -> View | None:
         """Take a job for a process that asks over HTTP."""
-        how = job_commands.CONFIRM_ALL if confirm else job_commands.CONFIRM_NONE
-        queue, terms = checks.name(queue), self.terms(checks.stage(stage), ttl_s, how)
-        return await (self.feed(queue, terms).next() if wait else self.take_now(queue, terms))
+        confirm_mode = job_commands.CONFIRM_ALL if confirm else job_commands.CONFIRM_NONE
+        queue, terms = checks.name(queue), self.terms(checks.stage(stage), ttl_s, confirm_mode)
+        return await (self.fetcher(queue, terms).next() if wait else self.take_now(queue, terms))
 
     async def exchange(
         self, queue: str, reports: Sequence[Report], take: Take, *, insists: bool = False
@@ -319,12 +319,12 @@ class Workers:
             if jobs := await taking:
                 await self._release(queue, jobs, None)
 
-    async def report(self, queue: str, id_: str, token: int, how: tuple[Verb, Any]) -> None:
+    async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None:
         """Send a report until the cluster answers. Raises `JobLost` or `Stopped`."""
 
         def attempt() -> Awaitable[None]:
             self._check_open()
-            return self.source.settle(CALL_S, queue, id_, token, how)
+            return self.source.settle(CALL_S, queue, id_, token, verdict)
 
         await with_retries(
             self._transport.error_log, f"the update of a job of queue {queue!r}", attempt
@@ -426,7 +426,7 @@ class Workers:
         sigterm.release(self)
         for worker in self._running:
             worker.interrupt()
-        for feed in list(self._feeds.values()):
-            feed.close(Stopped(STOPPED))
+        for fetcher in list(self._fetchers.values()):
+            fetcher.close(Stopped(STOPPED))
         for key in list(self._held):
             self.on_settled(*key, "release")

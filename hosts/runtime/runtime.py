@@ -368,7 +368,7 @@ class Runtime(Hooks):
         if self.group.subscriptions.waiting or self.queues.has_waiters or self.topics.logs.open:
             return True
         # Agents get their durable messages from the log, and a learner's batches would delay them.
-        return self.host_id in self.configuration.learners and bool(self.agents.here)
+        return self.host_id in self.configuration.learners and bool(self.agents.live)
 
     def on_leader(self, leader: str | None, term: int) -> None:
         self.reporter.on_leader(leader, term)

@@ -96,7 +96,7 @@ class StoreParts:
         self.plane.attach(self.replica)
         self.exchange = Exchange(self.replica, **common)
         gone_s = settings.store_dead_after_s
-        self.mover = Rebalancer(
+        self.rebalancer = Rebalancer(
             host_id=host.host_id,
             data=self.replica,
             exchange=self.exchange,
@@ -104,13 +104,13 @@ class StoreParts:
             config=RebalancerConfig(dead_after_s=gone_s),
             **common,
         )
-        self.replica.whole = self.mover.ready
-        self.plane.sync_needed = self.mover.sync_needed
-        self.plane.ready = self.mover.ready
-        self.plane.unheard = self.mover.unheard
-        self.plane.orphaned = self.mover.orphaned
-        self.replica.misses(self.mover.unheard, self.mover.orphaned)
-        self.replica.outgoing.rescan_fields = self.mover.rescan_fields
+        self.replica.whole = self.rebalancer.ready
+        self.plane.sync_needed = self.rebalancer.sync_needed
+        self.plane.ready = self.rebalancer.ready
+        self.plane.unheard = self.rebalancer.unheard
+        self.plane.orphaned = self.rebalancer.orphaned
+        self.replica.misses(self.rebalancer.unheard, self.rebalancer.orphaned)
+        self.replica.outgoing.rescan_fields = self.rebalancer.rescan_fields
         config = CoordinatorConfig(dead_after_s=gone_s)
         self.coordinator = RingCoordinator(host.host_id, host.clock, config)
         self.coordinator.on_leader(host.group.leads)
@@ -122,7 +122,7 @@ class StoreParts:
         if kind == "ae":
             self.exchange.on_message(peer, message)
         elif kind == "rescanned":
-            self.mover.on_message(peer, message)
+            self.rebalancer.on_message(peer, message)
         elif kind == REPORT:
             self.coordinator.on_report(peer, HostReport.from_plain(message.get("r")))
         else:
@@ -132,16 +132,16 @@ class StoreParts:
         self.request_handler.forward.stopping.discard(peer)
         self.replica.on_peer(peer, up=up)
         self.exchange.on_peer(peer, up)
-        self.mover.on_peer(peer, up)
+        self.rebalancer.on_peer(peer, up)
 
     def on_ring(self, ring: Ring) -> None:
         self.coordinator.on_ring(ring)
-        self.mover.on_ring(ring)
+        self.rebalancer.on_ring(ring)
         self.plane.on_ring(ring)
 
     def report(self) -> HostReport:
         """Return this host's progress, for the leader that decides when a move is finished."""
-        report, ring = self.mover.report(), self.coordinator.ring
+        report, ring = self.rebalancer.report(), self.coordinator.ring
         # After a restart the stores can know a newer ring than the group's state does. Until that
         # state has caught up, the replica counts of some stores may be unknown.
         if ring is None or ring.epoch < report.epoch:
@@ -151,7 +151,7 @@ class StoreParts:
     def be_quiet(self, failure: QuorateError | None) -> None:
         if failure is not None:
             self.plane.end(failure)
-        self.mover.stop()
+        self.rebalancer.stop()
         self.exchange.stop()
         self.replica.stop()
 
@@ -169,7 +169,7 @@ class StoreParts:
         return {
             **self.request_handler.statistics(),
             "replica": self.replica.statistics(),
-            "mover": self.mover.statistics(),
+            "mover": self.rebalancer.statistics(),
             "steward": self.coordinator.statistics(),
             "exchange": self.exchange.statistics(),
         }

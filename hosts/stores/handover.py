@@ -57,7 +57,7 @@ class HandOver:
         """
         runtime, stores = self._runtime, self._runtime.stores
         stores.refresh()
-        if not stores.is_open or not stores.mover.depends_on(host_id):
+        if not stores.is_open or not stores.rebalancer.depends_on(host_id):
             return
         if host_id != runtime.host_id and not runtime.mesh.is_up(host_id):
             return

@@ -96,8 +96,8 @@ class Stores(StoreNotifier):
         return self._opened().exchange
 
     @property
-    def mover(self) -> Rebalancer:
-        return self._opened().mover
+    def rebalancer(self) -> Rebalancer:
+        return self._opened().rebalancer
 
     @property
     def parts(self) -> StoreParts:
@@ -139,7 +139,7 @@ class Stores(StoreNotifier):
             self._take_members(host.configuration)
             self._check_now()
             found.replica.start()
-            found.mover.start()
+            found.rebalancer.start()
             found.plane.spawn(TombstoneCollector(found.plane).run(), "collect strong tombstones")
             for peer in host.mesh.peers:
                 if host.mesh.is_up(peer):
@@ -228,7 +228,7 @@ class Stores(StoreNotifier):
         ids = [member.id for member in configuration.members]
         if stores is not None and ids:
             stores.replica.on_members(ids)
-            stores.mover.on_members(ids)
+            stores.rebalancer.on_members(ids)
             stores.coordinator.on_members(ids)
 
     def on_applied(self) -> None:
@@ -353,14 +353,14 @@ class Stores(StoreNotifier):
         if stores is None:
             return
         done = stores.plane.future()
-        stores.mover.drain(lambda: None if done.done() else done.set_result(None))
+        stores.rebalancer.drain(lambda: None if done.done() else done.set_result(None))
         self._on_beat()
         try:
             async with asyncio.timeout(timeout_s):
                 await done
         except TimeoutError:
-            why = stores.mover.what_holds_up()
-            stores.mover.stay()
+            why = stores.rebalancer.what_holds_up()
+            stores.rebalancer.stay()
             raise Timeout(
                 f"host {self._host.host_id!r} could not hand its keys over within "
                 f"{timeout_s:g} s; it stays an owner. Cause: {why}"
@@ -369,7 +369,7 @@ class Stores(StoreNotifier):
     def stay(self) -> None:
         """Undo `drain`, so that this host owns keys again. Safe to call at any time."""
         if self._open is not None:
-            self._open.mover.stay()
+            self._open.rebalancer.stay()
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -134,7 +134,7 @@ async def test_large_jobs_wait_for_a_worker_that_can_read_them(trees, version):
             assert host.machine.revision < revision + 20  # the large jobs do not circulate
             await take_all(queue, large)
 
-            await until(lambda: host.runtime.queues.workers._feeds)  # they wait again
+            await until(lambda: host.runtime.queues.workers._fetchers)  # they wait again
             large = [await queue.put(LARGE, expires=600)]
             assert await (await queue.put("ab")) == ["old", 2]
             await take_all(queue, large)

@@ -81,7 +81,7 @@ class LabCluster:
         self._own_server = server is None and network == "toxiproxy"
         self.server = server or ToxiproxyServer(log=folder / "toxiproxy.log")
         self._processes: dict[str, Child] = {}
-        self._lives = dict.fromkeys(self.hosts, 0)
+        self._incarnations = dict.fromkeys(self.hosts, 0)
         self._joining = set(learners)
         self._ending: set[str] = set()
         """Hosts that were told to end and may not have ended yet."""
@@ -196,7 +196,7 @@ class LabCluster:
 
     def lives(self, host: str) -> int:
         """Return how many times the host has been started."""
-        return self._lives[host]
+        return self._incarnations[host]
 
     def log_of(self, host: str) -> Path:
         return self.folder / "hosts" / f"{host}.log"
@@ -226,7 +226,7 @@ class LabCluster:
             **self._worker,
             "host": keywords,
             "plant": self._mutant,
-            "incarnation": self._lives[host],
+            "incarnation": self._incarnations[host],
         }
 
     async def start_host(self, host: str) -> None:
@@ -242,7 +242,7 @@ class LabCluster:
                 await self._start(host)
 
     async def _start(self, host: str) -> None:
-        self._lives[host] += 1
+        self._incarnations[host] += 1
         self.inside.pop(host, None)
         self.paused.discard(host)
         log = self.log_of(host)

@@ -24,7 +24,7 @@ def lease_of(machine: Machine) -> HostLease:
 
 def in_memory(machine: Machine) -> dict[str, Activation]:
     """Return the host's activations, by name."""
-    return engine_of(machine).here
+    return engine_of(machine).live
 
 
 def watch_messages(machine: Machine, see: Callable[[dict[str, Any]], object]) -> None:

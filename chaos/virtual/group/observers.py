@@ -1,5 +1,4 @@
-"""Subclasses of product classes that report Raft events to `RaftInvariants` without changing
-behaviour.
+"""Subclasses that report Raft events to `RaftInvariants` without changing behaviour.
 
 Every value is written only once, so a log entry is matched to its operation by value.
 """

@@ -91,6 +91,6 @@ def _keys_move(world: World) -> bool:
         ring = host.stores.replica.ring
         if ring is None or ring.epoch == 1:
             continue
-        if ring.before is not None or not host.stores.mover.dropping.handed_over():
+        if ring.before is not None or not host.stores.rebalancer.dropping.handed_over():
             return True
     return False

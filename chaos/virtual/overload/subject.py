@@ -168,7 +168,7 @@ class OverloadSubject(Subject):
         links, value_bytes = self.world.network.links.values(), self._scenario.value_bytes
         lines = [sum(link.lanes.queued_bytes) / value_bytes for link in links]
         lines += [len(host.group.submitter.proposer.waiting) for host in hosts]
-        lines += [len(agent.queue) for host in hosts for agent in host.runtime.agents.here.values()]
+        lines += [len(agent.queue) for host in hosts for agent in host.runtime.agents.live.values()]
         checker.backlog = max(checker.backlog, *lines)
 
     def _describe(self, text: str) -> str:

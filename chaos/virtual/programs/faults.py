@@ -150,5 +150,5 @@ def _restart_agent(machine: Machine, name: str) -> None:
     """Restart an agent under a new epoch, as its supervisor would."""
     assert machine.host is not None
     engine = machine.host.runtime.agents
-    if (activation := engine.here.get(name)) is not None:
+    if (activation := engine.live.get(name)) is not None:
         engine.parts.restarts.restart(activation, "an injected fault")

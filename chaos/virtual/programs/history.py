@@ -197,7 +197,7 @@ class History:
         number = 1 + sum(one.step is step and not one.undoes for one in self.attempts)
         token = undone or f"{self.program.seed}:{step.label}.{number}"
         tick = self.note(f"    {'undo' if undone else 'do'} {token} on {machine.id}, key {key!r}")
-        activation = machine.host.runtime.agents.here.get(self.agent)
+        activation = machine.host.runtime.agents.live.get(self.agent)
         attempt = Attempt(
             step=step,
             undoes=bool(undone),

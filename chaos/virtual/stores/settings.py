@@ -127,7 +127,7 @@ def small(options: Options, load: Load) -> tuple[Change, ...]:
     exchange = ExchangeConfig(
         request_timeout_s=0.5, round_s=20.0, part_bytes=(8 if is_far else 2) << 10
     )
-    mover = partial(
+    rebalancer = partial(
         RebalancerConfig,
         anti_entropy_s=3.0,
         retry_s=0.3,
@@ -138,7 +138,7 @@ def small(options: Options, load: Load) -> tuple[Change, ...]:
     return (
         (components, "ReplicaConfig", replica),
         (components, "Exchange", partial(Exchange, config=exchange)),
-        (components, "RebalancerConfig", mover),
+        (components, "RebalancerConfig", rebalancer),
         (components, "CoordinatorConfig", partial(CoordinatorConfig, present_s=2.0, pause_s=1.5)),
         (stores, "BEAT_S", 0.4),
     )

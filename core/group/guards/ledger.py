@@ -1,9 +1,9 @@
 """The accounting of a rate limit.
 
-A slice is a share of the limit, stored as a row `[size, life_s, deadline]` whose size never grows.
+A slice is a share of the limit, stored as a row `[size, ttl_s, deadline]` whose size never grows.
 It may be spent once it fits together with all rows created before it. It is open for a short time,
 measured from before it was written, and counts for a whole period longer. Among the slices spent in
-any one period, the newest has therefore counted all the others. A row with `life_s` 0 is a position
+any one period, the newest has therefore counted all the others. A row with `ttl_s` 0 is a position
 in the queue, and counts like a slice.
 """
 
@@ -32,7 +32,7 @@ def open_s(per_s: float, trip_s: float) -> float:
     return max(OPEN_MIN_S, per_s / SLICES) + 2 * trip_s
 
 
-def life_s(per_s: float, open_for_s: float) -> float:
+def ttl_s(per_s: float, open_for_s: float) -> float:
     """Return how long a slice counts against the limit, allowing for clock drift."""
     return (per_s + open_for_s) * (1 + DRIFT_RATIO)
 

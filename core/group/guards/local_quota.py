@@ -49,7 +49,7 @@ class Slice:
 
     part: str
     lease: int
-    life_s: float
+    ttl_s: float
     written: int
     size: int
     until: float
@@ -339,9 +339,9 @@ class LocalQuota(GuardState):
 
     async def _write(self, part: str, size: int, open_s: float) -> Slice:
         await self._deadlines.refresh()
-        until, life_s = self._now() + open_s, ledger.life_s(self._per_s, open_s)
-        deadline_ms = self._deadlines.after(life_s + ledger.LAG_MAX_S)
-        own = Slice(part, await self.rows.timer(life_s), life_s, size, size, until, 0, deadline_ms)
+        until, ttl_s = self._now() + open_s, ledger.ttl_s(self._per_s, open_s)
+        deadline_ms = self._deadlines.after(ttl_s + ledger.LAG_MAX_S)
+        own = Slice(part, await self.rows.timer(ttl_s), ttl_s, size, size, until, 0, deadline_ms)
         try:
             await self._put(own, size)
         except QuorateError:
@@ -350,5 +350,5 @@ class LocalQuota(GuardState):
         return own
 
     async def _put(self, own: Slice, size: int, *given: commands.Command) -> None:
-        put = self.rows.put(own.part, size, own.life_s, own.deadline_ms, lease=own.lease)
+        put = self.rows.put(own.part, size, own.ttl_s, own.deadline_ms, lease=own.lease)
         await self.rows.write(put, given=given)

@@ -144,7 +144,7 @@ class AgentReads:
 
     def downs_for(self, watcher: str, *, limit: int = READ_RECORDS) -> list[AgentDown]:
         """Return the monitor notifications that the agent has not acknowledged, oldest first."""
-        life = self._agent_rows.life_of(watcher)
+        life = self._agent_rows.incarnation_of(watcher)
         if not life:
             return []
         rows = self._agent_rows.rows(life, DOWN, b"", limit)
@@ -154,17 +154,17 @@ class AgentReads:
 
     def reminders(self, name: str) -> list[Reminder]:
         """Return the agent's reminders, ordered by ID."""
-        life = self._agent_rows.life_of(name)
+        life = self._agent_rows.incarnation_of(name)
         return self._agent_rows.reminders(life) if life else []
 
     def reminder(self, name: str, id_: str) -> Reminder | None:
         """Return one of the agent's reminders, or None if it is not set."""
-        life = self._agent_rows.life_of(name)
+        life = self._agent_rows.incarnation_of(name)
         data = self._agent_rows.row(life, REMINDER, id_.encode()) if life else None
         return None if data is None else Reminder(id_, *codec.loads(data))
 
     def down(self, watcher: str, seq: int) -> AgentDown | None:
         """Return one monitor notification, or None if it was acknowledged."""
-        life = self._agent_rows.life_of(watcher)
+        life = self._agent_rows.incarnation_of(watcher)
         data = self._agent_rows.row(life, DOWN, number(seq)) if life else None
         return None if data is None else AgentDown(watcher, seq, *codec.loads(data))

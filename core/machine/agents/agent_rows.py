@@ -33,10 +33,10 @@ WATCHED: Final = b"w"
 """An agent that this one monitors: name -> life."""
 _COUNT: Final = b"#"
 
-_LIFE: Final = Struct(">cQc")
+_ROW_PREFIX: Final = Struct(">cQc")
 _LEASE: Final = Struct(">cQ")
 _WAITING: Final = Struct(">cQI")
-_OF_LIFE: Final = b"k"
+_OF_INCARNATION: Final = b"k"
 _PLACED: Final = b"p"
 _PLACED_COUNT: Final = b"n"
 _DYING: Final = b"q"
@@ -101,7 +101,7 @@ class AgentRows:
         data = self._get(AGENTS, name.encode())
         return None if data is None else decode(name, data)
 
-    def life_of(self, name: str) -> int:
+    def incarnation_of(self, name: str) -> int:
         """Return the name's current incarnation, or 0 if the agent does not exist."""
         fence = self._fences.get(name)
         if fence is not None:
@@ -182,33 +182,33 @@ class AgentRows:
 
     def room(self, life: int) -> int:
         """Return how many more rows the incarnation can have."""
-        data = self._get(AGENT_ROWS, _LIFE.pack(_OF_LIFE, life, _COUNT))
+        data = self._get(AGENT_ROWS, _ROW_PREFIX.pack(_OF_INCARNATION, life, _COUNT))
         return AGENT_ROWS_MAX - (0 if data is None else int.from_bytes(data, "big"))
 
     def row(self, life: int, tag: bytes, rest: bytes) -> bytes | None:
-        return self._get(AGENT_ROWS, _LIFE.pack(_OF_LIFE, life, tag) + rest)
+        return self._get(AGENT_ROWS, _ROW_PREFIX.pack(_OF_INCARNATION, life, tag) + rest)
 
     def add(self, life: int, tag: bytes, rest: bytes, value: bytes) -> bool:
         """Add a row and return whether it is new. The caller must check `room` first."""
-        key = _LIFE.pack(_OF_LIFE, life, tag) + rest
+        key = _ROW_PREFIX.pack(_OF_INCARNATION, life, tag) + rest
         if self._get(AGENT_ROWS, key) is not None:
             return False
         self._fx.put(AGENT_ROWS, key, value)
-        self._count(_LIFE.pack(_OF_LIFE, life, _COUNT), 1)
+        self._count(_ROW_PREFIX.pack(_OF_INCARNATION, life, _COUNT), 1)
         return True
 
     def remove(self, life: int, tag: bytes, rest: bytes) -> bool:
         """Remove a row and return whether it existed."""
-        key = _LIFE.pack(_OF_LIFE, life, tag) + rest
+        key = _ROW_PREFIX.pack(_OF_INCARNATION, life, tag) + rest
         if self._get(AGENT_ROWS, key) is None:
             return False
         self._fx.delete(AGENT_ROWS, key)
-        self._count(_LIFE.pack(_OF_LIFE, life, _COUNT), -1)
+        self._count(_ROW_PREFIX.pack(_OF_INCARNATION, life, _COUNT), -1)
         return True
 
     def put_reminder(self, life: int, id_: str, value: bytes | None) -> None:
         """Write a reminder, or delete it given None. The caller updates the record's count."""
-        key = _LIFE.pack(_OF_LIFE, life, REMINDER) + id_.encode()
+        key = _ROW_PREFIX.pack(_OF_INCARNATION, life, REMINDER) + id_.encode()
         if value is None:
             self._fx.delete(AGENT_ROWS, key)
         else:
@@ -222,9 +222,9 @@ class AgentRows:
         self, life: int, tag: bytes, after: bytes, limit: int | None
     ) -> list[tuple[bytes, bytes]]:
         """Return (rest, value) for the incarnation's rows with this tag after `after`, in order."""
-        start = _LIFE.pack(_OF_LIFE, life, tag)
+        start = _ROW_PREFIX.pack(_OF_INCARNATION, life, tag)
         low = start + after + b"\0" if after else start
-        stop = _LIFE.pack(_OF_LIFE, life, bytes((tag[0] + 1,)))
+        stop = _ROW_PREFIX.pack(_OF_INCARNATION, life, bytes((tag[0] + 1,)))
         rows = self._fx.scan(AGENT_ROWS, low, stop, limit=limit)
         return [(key[len(start) :], data) for key, data in rows]
 
@@ -235,8 +235,8 @@ class AgentRows:
         """
         if not reminders and self.room(life) == AGENT_ROWS_MAX:
             return []
-        start = _LEASE.pack(_OF_LIFE, life)
-        rows = self._fx.scan(AGENT_ROWS, start, _LEASE.pack(_OF_LIFE, life + 1))
+        start = _LEASE.pack(_OF_INCARNATION, life)
+        rows = self._fx.scan(AGENT_ROWS, start, _LEASE.pack(_OF_INCARNATION, life + 1))
         for key, _ in rows:
             self._fx.delete(AGENT_ROWS, key)
         return [(key[9:10], key[10:], data) for key, data in rows]

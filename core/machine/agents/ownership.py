@@ -119,7 +119,7 @@ class AgentOwners:
         """Return how many more agents the owner can own, or None if it does not exist."""
         if not owner.startswith(AGENT_PREFIX):
             return self._attachments.room(int(owner[_SKIP:]))
-        life = self._rows.life_of(owner[_SKIP:])
+        life = self._rows.incarnation_of(owner[_SKIP:])
         return self._rows.room(life) if life else None
 
     def is_alive(self, owner: str) -> bool:
@@ -131,7 +131,7 @@ class AgentOwners:
 
     def tie(self, owner: str, name: bytes, life: int) -> None:
         if owner.startswith(AGENT_PREFIX):
-            self._rows.add(self._rows.life_of(owner[_SKIP:]), CHILD, name, number(life))
+            self._rows.add(self._rows.incarnation_of(owner[_SKIP:]), CHILD, name, number(life))
         else:
             self._attachments.attach(int(owner[_SKIP:]), lease_attachments.AGENT_OWNER, name)
 
@@ -140,7 +140,7 @@ class AgentOwners:
         if not owner.startswith(AGENT_PREFIX):
             self._attachments.detach(int(owner[_SKIP:]), lease_attachments.AGENT_OWNER, name)
             return
-        life = self._rows.life_of(owner[_SKIP:])
+        life = self._rows.incarnation_of(owner[_SKIP:])
         if life:
             self._rows.remove(life, CHILD, name)
 
@@ -153,7 +153,7 @@ class AgentOwners:
                 lease, lease_attachments.AGENT_OWNER, low, limit
             )
             return [name.decode() for name in attachments]
-        life = self._rows.life_of(owner[_SKIP:])
+        life = self._rows.incarnation_of(owner[_SKIP:])
         if not life:
             return []
         return [name.decode() for name, _ in self._rows.rows(life, CHILD, low, limit)]
@@ -170,7 +170,7 @@ class AgentOwners:
 # One command handles at most `CASCADE_THINGS_MAX` agents and rows, plus the rows of its last agent.
 # The remaining agents are queued in the store, and exist until `agent_sweep` stops them.
 
-SWEEP_LIVES_MAX = 4096
+SWEEP_AGENTS_MAX = 4096
 
 
 class AgentDeaths:
@@ -206,14 +206,14 @@ class AgentDeaths:
             return [fx.revision, 0, 0]
         revision = fx.next_revision()
         fx.event("agent.swept", "", b"", revision, 0)
-        self._work.extend(self._rows.take_dying(SWEEP_LIVES_MAX))
+        self._work.extend(self._rows.take_dying(SWEEP_AGENTS_MAX))
         return [revision, self._run(), self._rows.dying]
 
     def on_lease_gone(self, lease: int, key: bytes) -> None:
         """Remove an ended lease from the owners of an agent."""
         name = key.decode()
         owner = lease_owner(lease)
-        self._lose(name, self._rows.life_of(name), owner, (), f"owner {owner} ended")
+        self._lose(name, self._rows.incarnation_of(name), owner, (), f"owner {owner} ended")
         self._run()
 
     # --- used by other commands -------------------------------------------------------------------
@@ -223,11 +223,11 @@ class AgentDeaths:
         self._work.append((record.name, record.life, reason))
         return self._run()
 
-    def tell(self, watcher: str, watcher_life: int, target: str, reason: str) -> None:
+    def tell(self, watcher: str, watcher_incarnation: int, target: str, reason: str) -> None:
         """Add a "down" row for the watcher. The caller must ensure that there is room."""
         rows = self._rows
         rows.downs += 1
-        rows.add(watcher_life, DOWN, number(rows.downs), codec.dumps([target, reason]))
+        rows.add(watcher_incarnation, DOWN, number(rows.downs), codec.dumps([target, reason]))
         self._fx.agent_downs.append(AgentDown(watcher, rows.downs, target, reason))
 
     # --- the cascade ------------------------------------------------------------------------------
@@ -271,14 +271,14 @@ class AgentDeaths:
             if tag == CHILD:
                 children.append((rest, value))
             elif tag == LINK:
-                other_life = int.from_bytes(value, "big")
-                rows.remove(other_life, LINK, key)
+                other_incarnation = int.from_bytes(value, "big")
+                rows.remove(other_incarnation, LINK, key)
                 linked = f"linked: {record.name}: {reason}"[:REASON_CHARS_MAX]
-                self._work.append((rest.decode(), other_life, linked))
+                self._work.append((rest.decode(), other_incarnation, linked))
             elif tag == WATCHER:
-                watcher_life = int.from_bytes(value, "big")
-                rows.remove(watcher_life, WATCHED, key)
-                self.tell(rest.decode(), watcher_life, record.name, reason)
+                watcher_incarnation = int.from_bytes(value, "big")
+                rows.remove(watcher_incarnation, WATCHED, key)
+                self.tell(rest.decode(), watcher_incarnation, record.name, reason)
             elif tag == WATCHED:
                 rows.remove(int.from_bytes(value, "big"), WATCHER, key)
         owner = agent_owner(record.name)
@@ -393,5 +393,5 @@ class AgentLinks:
 
     def names(self, name: str, tag: bytes) -> list[str]:
         """Return the names in the agent's rows with this tag, in order."""
-        life = self._rows.life_of(name)
+        life = self._rows.incarnation_of(name)
         return [rest.decode() for rest, _ in self._rows.rows(life, tag, b"", None)] if life else []

@@ -120,7 +120,7 @@ class Activations:
         """Predicates that keep an idle agent in memory."""
         self.when_gone: list[Callable[[Activation], None]] = [self.crashes.on_gone]
         """Callbacks for activations that have left this host's memory."""
-        self.here: dict[str, Activation] = {}
+        self.live: dict[str, Activation] = {}
         self.running: dict[Activation, None] = {}
         self._ending: set[asyncio.Task[Any]] = set()
         """The remaining tasks of activations that have ended, including their cleanup."""
@@ -144,7 +144,7 @@ class Activations:
         `UnknownClass`.
         """
         me = self.context.host_id
-        found = self.here.get(target)
+        found = self.live.get(target)
         record = found.record if found is not None else self._directory.lookup(target)
         if record is None or epoch > record.epoch:
             if home_of(target) is not None or (
@@ -181,7 +181,7 @@ class Activations:
         activation = Activation(self, record, self._classes.find(record.kind), spec_of(record.spec))
         key = (record.name, record.life)
         _, activation.restored = self._checkpoints.pop(key, (0, None))
-        self.here[record.name] = activation
+        self.live[record.name] = activation
         self._counts["brought_up"] += 1
         activation.start(self.crashes.on_activation(activation))
         return activation
@@ -252,7 +252,7 @@ class Activations:
     def on_changes(self, changes: Iterable[Change]) -> None:
         """Handle the binding changes of an applied log entry."""
         for name, record, why in changes:
-            activation = self.here.get(name)
+            activation = self.live.get(name)
             if record is None:
                 if activation is not None and home_of(name) is None:
                     self._on_died(activation, why.partition(" ")[2])
@@ -268,7 +268,7 @@ class Activations:
                 activation.take(record)
             elif activation.epoch < record.epoch:
                 self._on_rebound(activation, record)
-                if mine and name not in self.here and self._wanted(record):
+                if mine and name not in self.live and self._wanted(record):
                     self._bring_up_quietly(record)
 
     def _wanted(self, record: AgentRecord) -> bool:
@@ -378,21 +378,21 @@ class Activations:
 
     def _for_each(self, action: Callable[[Activation], None], on_done: Callable[[], None]) -> None:
         def act_if_here(activation: Activation) -> None:
-            if self.here.get(activation.name) is activation:
+            if self.live.get(activation.name) is activation:
                 action(activation)
 
-        in_slices(self.context.loop, deque(self.here.values()), act_if_here, on_done)
+        in_slices(self.context.loop, deque(self.live.values()), act_if_here, on_done)
 
     def take_away(self, name: str) -> Activation | None:
         """Remove the activation of an agent that has moved. The caller must end it."""
-        activation = self.here.get(name)
+        activation = self.live.get(name)
         if activation is not None:
             self._remove(activation)
         return activation
 
     def _remove(self, activation: Activation) -> None:
-        if self.here.get(activation.name) is activation:
-            del self.here[activation.name]
+        if self.live.get(activation.name) is activation:
+            del self.live[activation.name]
             for task in activation.tasks():
                 self._ends(task)
             for listener in self.when_gone:
@@ -403,7 +403,7 @@ class Activations:
     def check_for_idle(self, now: float) -> None:
         """Passivate idle agents, checking one slice of the agents per call."""
         if not self._to_check:
-            self._to_check = list(self.here.values())
+            self._to_check = list(self.live.values())
             self._slice_agents = max(SLICE_AGENTS_MIN, len(self._to_check) // SLICES)
         for _ in range(min(self._slice_agents, len(self._to_check))):
             activation = self._to_check.pop()
@@ -441,7 +441,7 @@ class Activations:
             )
             if await done is not None:
                 return False
-        if not activation.idle or self.here.get(activation.name) is not activation:
+        if not activation.idle or self.live.get(activation.name) is not activation:
             return False
         self._counts["passivated"] += 1
         self._remove(activation)
@@ -460,7 +460,7 @@ class Activations:
 
     async def close(self) -> None:
         """End every activation without running hooks, and wait for their tasks."""
-        activations = list(self.here.values())
+        activations = list(self.live.values())
         for activation in activations:
             self._remove(activation)
             for message in activation.drop(LifecycleEvent.LOST):
@@ -475,6 +475,6 @@ class Activations:
 
     def statistics(self) -> dict[str, object]:
         return {
-            "in_memory": len(self.here),
+            "in_memory": len(self.live),
             **{f"{name}_total": count for name, count in self._counts.items()},
         }

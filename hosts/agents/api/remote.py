@@ -117,13 +117,13 @@ class AgentRpc:
         The copy may lack the requester's binding, or the end of a move away from this host that the
         target has already acknowledged.
         """
-        found = self.activations.here.get(name) or self.directory.lookup(name)
+        found = self.activations.live.get(name) or self.directory.lookup(name)
         if found is None or found.epoch < epoch or self.is_moving(name):
             await self._group.read_point("linearizable", None)
 
     async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
         await self._hear_of(name, epoch)
-        here = self.activations.here
+        here = self.activations.live
         activation = here.get(name)
         shown: dict[str, Any]
         if activation is not None:

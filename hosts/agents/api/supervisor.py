@@ -180,7 +180,7 @@ class Keeper(Agent):
             self._next_check = self.timer(self._check_children, after=NEXT_CHECK_S)
         return None
 
-    def _lives(self, name: str, life: int) -> bool:
+    def _is_alive(self, name: str, life: int) -> bool:
         record = self._mine(name)
         return record is not None and record.life == life and record.status != "failed"
 
@@ -193,7 +193,7 @@ class Keeper(Agent):
 
     async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
         names = list(self._plan())
-        dead = [name for name in names if name in lives and not self._lives(name, lives[name])]
+        dead = [name for name in names if name in lives and not self._is_alive(name, lives[name])]
         if not dead:
             return
         restarts = await self._spend(f"{dead[0]} died")

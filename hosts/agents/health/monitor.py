@@ -84,18 +84,18 @@ class _MonitoredAgent:
 
 
 class HealthMonitor:
-    """The health checker of one host. `here` has the agents in its memory."""
+    """The health checker of one host. `live` has the agents in its memory."""
 
     def __init__(
         self,
         context: AgentContext,
-        here: Mapping[str, Activation],
+        live: Mapping[str, Activation],
         restarts: Restarts,
         backups: StateCopies,
     ) -> None:
         self._context = context
         self._now = context.group.clock.monotonic
-        self._here = here
+        self._live = live
         self._restarts = restarts
         self._backups = backups
         self._seen: dict[Activation, _MonitoredAgent] = {}
@@ -121,14 +121,14 @@ class HealthMonitor:
         self._weighed = 0
         for _ in range(min(self._slice_agents, len(self._to_check))):
             activation = self._to_check.pop()
-            if self._here.get(activation.name) is activation and not activation.anonymous:
+            if self._live.get(activation.name) is activation and not activation.anonymous:
                 self._check_agent(activation, now)
 
     def _begin_pass(self) -> None:
-        self._to_check = list(self._here.values())
+        self._to_check = list(self._live.values())
         self._slice_agents = min(SLICE_AGENTS_MAX, 1 + len(self._to_check) // SLICES)
         self._lag_before_s, self._lag_s = self._lag_s, 0.0
-        for activation in [one for one in self._seen if self._here.get(one.name) is not one]:
+        for activation in [one for one in self._seen if self._live.get(one.name) is not one]:
             del self._seen[activation]
 
     def _check_agent(self, activation: Activation, now: float) -> None:

@@ -292,7 +292,7 @@ class Restarts:
 
     # --- shutdown ---------------------------------------------------------------------------------
 
-    async def hand_back(self, here: Iterable[Activation]) -> None:
+    async def hand_back(self, live: Iterable[Activation]) -> None:
         """End unfinished starts of supervised children, so that an orderly stop does not count."""
 
         async def end(one: Activation) -> None:
@@ -305,7 +305,7 @@ class Restarts:
                 )
 
         machine = self._group.machine
-        starting = [one for one in here if failed_starts.is_supervised_start(machine, one.record)]
+        starting = [one for one in live if failed_starts.is_supervised_start(machine, one.record)]
         await asyncio.gather(*map(end, starting))
 
     def stop(self) -> None:

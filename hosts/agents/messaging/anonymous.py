@@ -97,7 +97,7 @@ class AnonymousAgents:
         activation = Activation(host, record, found, Spec(args=args))
         activation.anonymous = True
         activation.state = cast(Any, NoState())
-        self._alive[name] = host.here[name] = activation
+        self._alive[name] = host.live[name] = activation
         self._tie(name)
         activation.start()
         try:

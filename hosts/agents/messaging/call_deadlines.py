@@ -45,7 +45,7 @@ class CallDeadlines:
         speaks: Callable[[str], int],
     ) -> None:
         self._clock = context.group.clock.monotonic
-        self._here = activations.here
+        self._live = activations.live
         self._streams = streams
         self._outbox = outbox
         self._keepalive = Keepalive(context, outbox)
@@ -126,7 +126,7 @@ class CallDeadlines:
         if self._streams.leave(origin, id_, why):
             return
         found = self._stoppable.get((origin, id_))
-        if found is not None and self._here.get(found[0].name) is found[0]:
+        if found is not None and self._live.get(found[0].name) is found[0]:
             self._stop(*found, why)
             return
         forward = self._forwards.of_flush(target, 0)
@@ -150,7 +150,7 @@ class CallDeadlines:
     def sweep(self) -> None:
         """Forget asks that were forwarded."""
         for key, (activation, _) in list(self._stoppable.items()):
-            if self._here.get(activation.name) is not activation:
+            if self._live.get(activation.name) is not activation:
                 del self._stoppable[key]
 
     def statistics(self) -> dict[str, object]:

@@ -72,8 +72,8 @@ class Calls:
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         self.now: Callable[[], float] = context.group.clock.monotonic
-        self._here = activations.here
-        self._methods = LocalMethods(activations.here, directory, classes)
+        self._live = activations.live
+        self._methods = LocalMethods(activations.live, directory, classes)
         self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
@@ -107,7 +107,7 @@ class Calls:
         )
         self.named = self._repeats.named
         giving_up = self.giving_up = CallCanceller(
-            context, self._here, self._pending, outbox, directory
+            context, self._live, self._pending, outbox, directory
         )
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
@@ -280,7 +280,7 @@ class Calls:
         return message
 
     def _send(self, target: str, message: OutgoingMessage) -> None:
-        activation = self._here.get(target)
+        activation = self._live.get(target)
         if (
             activation is not None
             and not (self._holds and target in self._holds)
@@ -417,7 +417,7 @@ class Calls:
             what = f"agent {message.target!r}, {message.method}"
             message.fail(OutcomeUnknown(f"{what}: the host stopped before it was answered"))
         self._pending.clear()
-        for activation in self._here.values():
+        for activation in self._live.values():
             end_asks(activation)
         self.finder.stop()
 

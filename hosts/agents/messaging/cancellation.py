@@ -36,7 +36,7 @@ class CallCanceller:
     """Cancels the calls of one host. `pending` has the asks that other hosts must answer."""
 
     context: AgentContext
-    here: dict[str, Activation]
+    live: dict[str, Activation]
     pending: dict[int, OutgoingMessage]
     outbox: Outbox
     directory: Directory
@@ -68,7 +68,7 @@ class CallCanceller:
             return future
         message.stopping = True
         self.put_off(message, STOPPED_S)
-        activation = self.here.get(message.target)
+        activation = self.live.get(message.target)
         if message.id in self.pending:
             envelope = [wire.CANCEL, message.id, message.target, self._host_id, 0, why]
             self.tell_host_of(message, envelope)
@@ -80,7 +80,7 @@ class CallCanceller:
 
     def late_error(self, message: OutgoingMessage, what: str) -> QuorateError:
         """Return the error for a call that is still on this host at its deadline."""
-        activation = self.here.get(message.target)
+        activation = self.live.get(message.target)
         turn = None if activation is None else activation.turn_of(message)
         if turn is not None and (turn.started_at or not turn.shared):
             return OutcomeUnknown(f"{what}: it was still running at the deadline")

@@ -76,7 +76,7 @@ class DeadlockDetector:
         self._send_to = context.send
         self._now = context.group.clock.monotonic
         self._directory = directory
-        self._here = activations.here
+        self._live = activations.live
         self._running = activations.running
         self._scheduler = context.group.scheduler
         self._alert: dict[str, float] = {}
@@ -111,7 +111,7 @@ class DeadlockDetector:
 
     def _be_alert(self, names: Iterable[str]) -> None:
         until = self._now() + ALERT_S
-        self._alert.update((name, until) for name in names if name in self._here)
+        self._alert.update((name, until) for name in names if name in self._live)
         if not self._is_checking:
             self._is_checking = True
             self._scheduler.call_later(ALERT_CHECK_S, self._check_alert)
@@ -120,7 +120,7 @@ class DeadlockDetector:
         """Probe each waiting turn at once, and then with backoff."""
         now = self._now()
         for name, until in list(self._alert.items()):
-            activation = self._here.get(name)
+            activation = self._live.get(name)
             if activation is None or now >= until:
                 del self._alert[name]
                 continue
@@ -159,7 +159,7 @@ class DeadlockDetector:
         """Send the probe to every agent that these turns wait for."""
         for target in {target: None for turn in turns for target in turn.waits_for}:
             to_there = {**probe, "at": target}
-            if target in self._here:
+            if target in self._live:
                 self._arriving.append(to_there)
                 continue
             record = self._directory.lookup(target)
@@ -193,7 +193,7 @@ class DeadlockDetector:
     def _arrive(self, probe: dict[str, Any]) -> None:
         """Handle a probe at an agent that the last agent on its path waits for."""
         at, path = str(probe["at"]), cast("list[str]", probe["path"])
-        activation = self._here.get(at)
+        activation = self._live.get(at)
         if activation is None or probe.get("back"):
             return
         turns, queued = _working_for(activation, path[-1])

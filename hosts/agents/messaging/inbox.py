@@ -93,7 +93,7 @@ class Inbox:
         self._group = context.group
         self._call_soon = context.loop.call_soon
         self._directory = directory
-        self._here = activations.here
+        self._live = activations.live
         self._activation_for = activations.activation_for
         self._outbox = outbox
         outbox.to_self = lambda parts: self._on_envelope(context.host_id, parts)
@@ -171,7 +171,7 @@ class Inbox:
     def _take(self, origin: str, parts: wire.Envelope, peer: str, hops: int) -> None:
         """Handle a message that `origin` sent and `peer` delivered."""
         target, epoch = parts[2], parts[3]
-        activation = self._here.get(target)
+        activation = self._live.get(target)
         if self._given_back and (origin, target) in self._given_back:
             self._give_back(
                 origin, parts, Moved("an earlier message from this sender was returned")
@@ -388,8 +388,8 @@ class Inbox:
     def _on_flush(self, parts: wire.Envelope) -> None:
         """Answer a flush, once all earlier messages were accepted, returned or forwarded."""
         _, token, target, origin, hops, epoch = parts
-        here = self._here.get(target)
-        if here is not None and here.alive and (not here.holds or self._is_moving(target)):
+        local = self._live.get(target)
+        if local is not None and local.alive and (not local.holds or self._is_moving(target)):
             self._flushes.setdefault(target, []).append(parts)  # its mailbox may still be returned
             return
         forward = self.forwards.of_flush(target, epoch)

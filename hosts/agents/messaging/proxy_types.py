@@ -84,15 +84,15 @@ class LocalMethods:
     """Looks up the declarations of methods whose class this host knows."""
 
     def __init__(
-        self, here: Mapping[str, Activation], directory: Directory, classes: Classes
+        self, live: Mapping[str, Activation], directory: Directory, classes: Classes
     ) -> None:
-        self._here = here
+        self._live = live
         self._directory = directory
         self._classes = classes
 
     def find(self, target: str, method: str) -> Method | None:
         """Return the agent's method, or None if it is unknown here."""
-        activation = self._here.get(target)
+        activation = self._live.get(target)
         cls = None if activation is None else activation.cls
         if cls is None:
             record = self._directory.peek(target)

@@ -46,7 +46,7 @@ class Drain:
     lease: HostLease
     candidates: Candidates
     move: Move
-    here: Mapping[str, Activation]
+    live: Mapping[str, Activation]
 
     def __post_init__(self) -> None:
         self._group = self.context.group
@@ -77,7 +77,7 @@ class Drain:
                 )
             names = [record.name for record in records if record.name not in streaming]
             for name in names:
-                activation = self.here.get(name)
+                activation = self.live.get(name)
                 if activation is not None and activation.long_turns():
                     work = self._move_one(name, until, until - self._now())
                     streaming[name] = self.context.loop.create_task(work)

@@ -215,10 +215,10 @@ class MigrationSource:
         name = record.name
         row = await self._find_host(record, to, until)
         streams_until = self._now() + STREAMS_SHARE * (until - self._now())
-        activation = self.activations.here.get(name)
+        activation = self.activations.live.get(name)
         if activation is not None and activation.status is Status.STARTING:
             await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
-            activation = self.activations.here.get(name)
+            activation = self.activations.live.get(name)
             if activation is not None and activation.status is Status.STARTING:
                 raise Timeout(
                     f"agent {name!r} was not moved: its activation did not finish in time"
@@ -226,7 +226,7 @@ class MigrationSource:
         how = strategy or self.classes.find(record.kind).cls.migration
         if activation is not None:
             await wait_streams(activation, streams_until)
-            activation = self.activations.here.get(name)
+            activation = self.activations.live.get(name)
         if name in self._moving:
             raise Refused(f"agent {name!r} is already moving to {self._moving[name]!r}")
         self.on_step(name, "asked")
@@ -340,7 +340,7 @@ class MigrationSource:
         name = record.name
         self._counts["stayed"] += 1
         self._moving.pop(name, None)
-        if activation is not None and self.activations.here.get(name) is activation:
+        if activation is not None and self.activations.live.get(name) is activation:
             if activation.status is Status.MIGRATING:
                 activation.become(LifecycleEvent.STAYS)
             activation.take_back()

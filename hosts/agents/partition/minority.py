@@ -92,7 +92,7 @@ class Minority:
             if self._detached and not self.context.cut_off():
                 self._meet()
             return
-        for activation in list(self.activations.here.values()):
+        for activation in list(self.activations.live.values()):
             if home_of(activation.name) is not None or activation.degraded:
                 continue
             policy = policies.policy_of(activation.spec.partition, activation.cls.cls.partition)
@@ -144,7 +144,7 @@ class Minority:
             return found.activation
         if self.lease.valid() or self.stand_in(record) != self.context.host_id:
             return None
-        here = self.activations.here.get(record.name)
+        here = self.activations.live.get(record.name)
         if here is None:
             here = self.activations.bring_up(record._replace(status="placed"))
             self._go_on(here, self.policy_of(record), stands_in=True)
@@ -173,7 +173,7 @@ class Minority:
                 continue  # it is not yet known whether the lease survived
             del self._detached[name]
             self._report(one)
-            if self.activations.here.get(name) is activation:
+            if self.activations.live.get(name) is activation:
                 activation.degraded = activation.read_only = False
                 self.activations.lose(activation)
 

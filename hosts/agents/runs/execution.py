@@ -127,7 +127,7 @@ class RunExecution:
 
     async def _to_its_end(self) -> None:
         journal = self.journal
-        if journal.is_of_earlier_life():
+        if journal.is_of_earlier_incarnation():
             died = f"agent {journal.run.agent!r} died while run {self.id!r} was open"
             await self._work.children.cancel_all()
             await self._end("failed", error=error_parts(AgentNotFound(died)))

@@ -20,7 +20,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.state.deduplication import forget_old
-from quorate.hosts.agents.state.keys import NAMESPACE, STORE, life_of
+from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
 from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class Cleanup:
         """Delete a scope's strong and local keys. Raises `Unavailable` if that is not possible
         now.
         """
-        if scope in self._shared.open_here or life_of(scope) is None:
+        if scope in self._shared.open_here or incarnation_of(scope) is None:
             return
         until = self._context.group.clock.monotonic() + CALL_S
         core = (await self._shared.ready(until)).core
@@ -144,7 +144,7 @@ class Cleanup:
             scope = str(args[0])
             until = self._context.group.clock.monotonic() + CALL_S
             core = (await self._shared.ready(until)).core
-            if life_of(scope) is None or not core.is_home(scope + "/"):
+            if incarnation_of(scope) is None or not core.is_home(scope + "/"):
                 raise _nobody(scope)
             await self._clean_local(core, scope)
             reply(True)
@@ -289,5 +289,5 @@ class StateSweeper:
 
 def is_left(scope: str, before: int, alive: set[int]) -> bool:
     """Return whether a scope's incarnation has ended. The scan began at revision `before`."""
-    life = life_of(scope)
+    life = incarnation_of(scope)
     return life is not None and life <= before and life not in alive

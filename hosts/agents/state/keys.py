@@ -43,7 +43,7 @@ def scope_of(name: str, life: int, *, kept: bool) -> str:
     return _KEPT + name.replace("%", "%25").replace("/", "%2F")
 
 
-def life_of(scope: str) -> int | None:
+def incarnation_of(scope: str) -> int | None:
     """Return the incarnation of a scope, or None if the scope belongs to a name."""
     try:
         return None if scope.startswith(_KEPT) else int(scope, 36)

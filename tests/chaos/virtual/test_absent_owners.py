@@ -115,7 +115,7 @@ def test_data_of_owners_that_were_all_away_returns_with_them(meanwhile, monkeypa
     [
         (wait, AbsentMembers, "is_orphaned", lambda absent, shard: False),
         (restart, StoreReplica, "load_absent", lambda replica: None),
-        (move_on, Rebalancer, "rescan_fields", lambda mover: {}),
+        (move_on, Rebalancer, "rescan_fields", lambda rebalancer: {}),
     ],
 )
 def test_injected_forgetting_of_orphans_loses_them(meanwhile, owner, name, bug, monkeypatch):
@@ -170,7 +170,7 @@ def test_removing_running_hosts_loses_no_key(replicas, removed, monkeypatch):
 
     assert run_scenario(scenario())
     if replicas == 1:
-        monkeypatch.setattr(Rebalancer, "depends_on", lambda mover, host: False)
+        monkeypatch.setattr(Rebalancer, "depends_on", lambda rebalancer, host: False)
         assert not run_scenario(scenario())
 
 

@@ -62,7 +62,7 @@ def open_runs_after_pauses(seed, who, times):
             world.go(rng.uniform(0.2, 0.7))
             leader = world.leader() or machines[0]
             followers = [one for one in machines if one is not leader]
-            follower = max(followers, key=lambda one: len(one.host.runtime.agents.here))
+            follower = max(followers, key=lambda one: len(one.host.runtime.agents.live))
             paused = {"leader": [leader], "follower": [follower], "all": machines}[who]
             assert any(run.status != "done" for run in runs), "the runs ended before the pause"
             for machine in paused:

@@ -71,7 +71,7 @@ def findings() -> list[str]:
         await asyncio.sleep(0.2)
 
         assert there.host is not None
-        living = there.host.runtime.agents.here["teller"].agent
+        living = there.host.runtime.agents.live["teller"].agent
         reader = teller.tell_all(PIECES)
         for _ in range(100):
             await anext(reader)

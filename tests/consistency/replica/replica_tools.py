@@ -22,8 +22,8 @@ from quorate.core import codec
 from quorate.core.storage.state_store import StateStore
 
 DELAY_S = 0.001
-MOVERS = ("ae", "rescanned")
-"""Messages for the exchange and the mover, which are not here."""
+REBALANCER_MESSAGES = ("ae", "rescanned")
+"""Messages for the exchange and the rebalancer, which are not here."""
 
 
 @dataclass
@@ -198,7 +198,7 @@ class ReplicaCluster:
 
     def _deliver(self, source: str, place: Place, body: bytes) -> None:
         parts = codec.loads(body, depth_max=40)
-        if not self.is_cut(source, place.id) and parts["k"] not in MOVERS:
+        if not self.is_cut(source, place.id) and parts["k"] not in REBALANCER_MESSAGES:
             place.replica.on_message(source, parts)
 
     def is_cut(self, one: str, other: str) -> bool:

@@ -1,1 +1,1 @@
-"""Tests of key placement, the ring coordinator and the mover."""
+"""Tests of key placement, the ring coordinator and the rebalancer."""

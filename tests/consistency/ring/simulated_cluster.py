@@ -1,8 +1,10 @@
-"""A small cluster for key moves: hosts with replicas, logs that push, movers and a coordinator.
+"""A small cluster for key moves: hosts with replicas, logs that push, rebalancers and a
+coordinator.
 
-The exchange, the mover and the coordinator are real. Everything else is a minimal fake. A host's
-log is a list, and a record is removed once all destinations have acknowledged it. The ring record
-is one variable, which only a host in the majority can write and which each host reads every 0.1 s.
+The exchange, the rebalancer and the coordinator are real. Everything else is a minimal fake. A
+host's log is a list, and a record is removed once all destinations have acknowledged it. The ring
+record is one variable, which only a host in the majority can write and which each host reads every
+0.1 s.
 """
 
 from __future__ import annotations
@@ -164,7 +166,7 @@ class Host:
             config=cluster.exchange_config,
         )
         self.hooks = Hooks()
-        self.mover = Rebalancer(
+        self.rebalancer = Rebalancer(
             host_id=name,
             data=self.replica,
             exchange=self.exchange,
@@ -173,13 +175,13 @@ class Host:
             scheduler=self.incarnation,
             rng=cluster.rng,
             hooks=self.hooks,
-            config=cluster.mover_config,
+            config=cluster.rebalancer_config,
         )
-        self.replica.whole = lambda partition: self.mover.ready(partition, cluster.replicas)
+        self.replica.whole = lambda partition: self.rebalancer.ready(partition, cluster.replicas)
         self.coordinator = RingCoordinator(name, self.incarnation, cluster.coordinator_config)
         self.ring_delay_s = 0.0
         cluster.network.receive[name] = self._receive
-        self.mover.start()
+        self.rebalancer.start()
         self.incarnation.call_later(0.1, self._beat)
         self._push()
 
@@ -188,7 +190,7 @@ class Host:
             if message["k"] == "ae":
                 self.exchange.on_message(peer, message)
             elif message["k"] == "rescanned":
-                self.mover.on_message(peer, message)
+                self.rebalancer.on_message(peer, message)
             else:
                 self.replica.on_message(peer, message)
 
@@ -203,7 +205,7 @@ class Host:
     def take_ring(self, ring: Ring) -> None:
         if ring.epoch > self.replica.placement.ring.epoch:
             self.replica.on_ring(ring)
-            self.mover.on_ring(ring)
+            self.rebalancer.on_ring(ring)
 
 
 class Cluster:
@@ -215,13 +217,15 @@ class Cluster:
         *,
         seed: int = 1,
         replicas: int = 2,
-        mover: RebalancerConfig | None = None,
+        rebalancer: RebalancerConfig | None = None,
         exchange: ExchangeConfig | None = None,
     ) -> None:
         self.queue, self.rng = EventQueue(), random.Random(seed)
         self.network = Network(self.queue, self.rng)
         self.replicas = replicas
-        self.mover_config = mover or RebalancerConfig(anti_entropy_s=5.0, dead_after_s=20.0)
+        self.rebalancer_config = rebalancer or RebalancerConfig(
+            anti_entropy_s=5.0, dead_after_s=20.0
+        )
         self.exchange_config = exchange or ExchangeConfig(request_timeout_s=0.5)
         self.coordinator_config = CoordinatorConfig(dead_after_s=20.0)
         self.ring: Ring | None = None
@@ -239,9 +243,9 @@ class Cluster:
         for peer in self.hosts:
             if peer != host.name:
                 up = self._linked(host.name, peer)
-                host.mover.on_peer(peer, up)
+                host.rebalancer.on_peer(peer, up)
                 host.exchange.on_peer(peer, up)
-        host.mover.on_members(self.members)
+        host.rebalancer.on_members(self.members)
         leader = self._leader()
         host.coordinator.on_leader(leader is host)
         host.coordinator.on_quorum(leader is host)
@@ -249,7 +253,7 @@ class Cluster:
             return
         leader.coordinator.on_members(self.members)
         leader.coordinator.on_ring(self.ring)
-        plain = host.mover.report().to_plain()
+        plain = host.rebalancer.report().to_plain()
         leader.coordinator.on_report(host.name, HostReport.from_plain(plain))
         if leader is host and (proposal := host.coordinator.propose()) is not None:
             self.ring = Ring.from_plain(proposal.ring.to_plain())
@@ -310,16 +314,16 @@ class Cluster:
         own.
         """
         self.queue.run_until(self.queue.now + seconds, self.is_settled)
-        assert self.is_settled(), {n: h.mover.statistics() for n, h in self.hosts.items()}
+        assert self.is_settled(), {n: h.rebalancer.statistics() for n, h in self.hosts.items()}
 
     def is_settled(self) -> bool:
         ring = self.ring
         if ring is None or ring.before is not None or self.queue.now < 1:
             return False
         alive = {name for name, host in self.hosts.items() if not host.incarnation.over}
-        present = {n for n in alive & self.members if not self.hosts[n].mover.leaving}
+        present = {n for n in alive & self.members if not self.hosts[n].rebalancer.leaving}
         return set(ring.hosts) == present and all(
-            self.hosts[name].replica.ring == ring and self.hosts[name].mover.report().ready
+            self.hosts[name].replica.ring == ring and self.hosts[name].rebalancer.report().ready
             for name in ring.hosts
         )
 

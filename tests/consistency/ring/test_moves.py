@@ -40,7 +40,7 @@ def test_the_first_ring_is_ready_at_once() -> None:
     assert cluster.rings == [Ring.of(1, "abc")]
     host = cluster.hosts["a"]
     placement = Placement(cluster.rings[0])
-    assert all(host.mover.ready(partition, 2) for partition in placement.owned("a", 2))
+    assert all(host.rebalancer.ready(partition, 2) for partition in placement.owned("a", 2))
 
 
 def test_a_host_joins_and_gets_its_share_and_no_more() -> None:
@@ -54,7 +54,7 @@ def test_a_host_joins_and_gets_its_share_and_no_more() -> None:
     assert 0.25 < share / 600 < 0.75
     cluster.run(20)
     assert cluster.strays() == 0 and not cluster.missing()
-    assert sum(h.mover.dropping.dropped for h in cluster.hosts.values()) > 0
+    assert sum(h.rebalancer.dropping.dropped for h in cluster.hosts.values()) > 0
     assert cluster.network.bytes["ae"] - before < 600 * 80 * 4
 
 
@@ -68,7 +68,7 @@ def test_writes_go_on_while_hosts_come_and_leave(seed: int) -> None:
     cluster.add("e")
     cluster.run(15)
     left: list[float] = []
-    cluster.hosts["d"].mover.drain(lambda: left.append(cluster.queue.now))
+    cluster.hosts["d"].rebalancer.drain(lambda: left.append(cluster.queue.now))
     cluster.run(40)
     assert left
     cluster.settle()
@@ -127,8 +127,8 @@ def test_a_host_that_leaves_hands_over_first() -> None:
     for number in range(50):
         cluster.write("d", f"last-{number}", number)
     done: list[float] = []
-    cluster.hosts["d"].mover.drain(lambda: done.append(cluster.queue.now))
-    assert cluster.hosts["d"].mover.report().leaving and not done
+    cluster.hosts["d"].rebalancer.drain(lambda: done.append(cluster.queue.now))
+    assert cluster.hosts["d"].rebalancer.report().leaving and not done
     cluster.queue.run_until(cluster.queue.now + 60, lambda: bool(done))
     assert done and cluster.ring is not None and cluster.ring.hosts == ("a", "b", "c")
     cluster.kill("d")
@@ -141,7 +141,7 @@ def test_a_host_that_leaves_hands_over_while_others_go_on_writing() -> None:
     cluster = Cluster("abcd", replicas=2)
     cluster.fill(400)
     done: list[float] = []
-    cluster.hosts["d"].mover.drain(lambda: done.append(cluster.queue.now))
+    cluster.hosts["d"].rebalancer.drain(lambda: done.append(cluster.queue.now))
     for number in range(600):
         if done:
             break
@@ -152,7 +152,7 @@ def test_a_host_that_leaves_hands_over_while_others_go_on_writing() -> None:
     cluster.kill("d")
     cluster.settle()
     assert not cluster.missing()
-    cluster.hosts["a"].mover.stay()
+    cluster.hosts["a"].rebalancer.stay()
     assert not cluster.hosts["a"].replica.refuses
 
 
@@ -160,11 +160,11 @@ def test_the_last_host_cannot_drain_and_may_stay() -> None:
     cluster = Cluster("a", replicas=1)
     cluster.settle()
     done: list[int] = []
-    cluster.hosts["a"].mover.drain(lambda: done.append(1))
+    cluster.hosts["a"].rebalancer.drain(lambda: done.append(1))
     cluster.run(30)
     assert not done
-    cluster.hosts["a"].mover.stay()
-    assert not cluster.hosts["a"].mover.report().leaving
+    cluster.hosts["a"].rebalancer.stay()
+    assert not cluster.hosts["a"].rebalancer.report().leaving
 
 
 def test_a_host_that_cannot_leave_learns_what_blocks_it() -> None:
@@ -174,9 +174,9 @@ def test_a_host_that_cannot_leave_learns_what_blocks_it() -> None:
     cluster.network.part("a", "d")
     key = next(key for key in cluster.written if "a" in leaver.replica.to(key))
     cluster.write("d", key, "last")
-    leaver.mover.drain(lambda: None)
+    leaver.rebalancer.drain(lambda: None)
     cluster.run(1)
-    told = leaver.mover.what_holds_up()
+    told = leaver.rebalancer.what_holds_up()
     assert "host 'a' (out of reach) is not known to have the last update" in told
     assert f"store 's', key {key!r}" in told
 
@@ -186,9 +186,9 @@ def test_a_host_that_cannot_leave_learns_which_host_accepts_nothing() -> None:
     cluster.fill(100)
     leaver = cluster.hosts["d"]
     cluster.hosts["b"].replica.full = True
-    leaver.mover.drain(lambda: None)
+    leaver.rebalancer.drain(lambda: None)
     cluster.run(10)
-    told = leaver.mover.what_holds_up()
+    told = leaver.rebalancer.what_holds_up()
     assert "host 'b' is not known to have store 's', key 'key-" in told
     cluster.hosts["b"].replica.full = False
     cluster.settle()
@@ -197,9 +197,9 @@ def test_a_host_that_cannot_leave_learns_which_host_accepts_nothing() -> None:
 def test_the_last_host_learns_that_it_has_no_successor() -> None:
     cluster = Cluster("a", replicas=1)
     cluster.settle()
-    cluster.hosts["a"].mover.drain(lambda: None)
+    cluster.hosts["a"].rebalancer.drain(lambda: None)
     cluster.run(1)
-    assert "no other host" in cluster.hosts["a"].mover.what_holds_up()
+    assert "no other host" in cluster.hosts["a"].rebalancer.what_holds_up()
 
 
 def let_one_come_back(cluster: Cluster) -> None:
@@ -231,7 +231,7 @@ QUIET = RebalancerConfig(anti_entropy_s=1e6, dead_after_s=20.0)
 
 
 def test_keys_that_only_a_returning_host_has_are_handed_over() -> None:
-    assert lone_updates_survive(Cluster("abcd", mover=QUIET))
+    assert lone_updates_survive(Cluster("abcd", rebalancer=QUIET))
 
 
 def test_mutant_dropping_at_once_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -239,7 +239,7 @@ def test_mutant_dropping_at_once_is_caught(monkeypatch: pytest.MonkeyPatch) -> N
         AbsentMembers, "on_spoke", lambda *of: None
     )  # or they ask for it themselves
     monkeypatch.setattr(ShardRelease, "_is_shown", lambda *of: True)
-    assert not lone_updates_survive(Cluster("abcd", mover=QUIET))
+    assert not lone_updates_survive(Cluster("abcd", rebalancer=QUIET))
 
 
 def heard_means_complete(cluster: Cluster) -> bool:
@@ -256,9 +256,9 @@ def heard_means_complete(cluster: Cluster) -> bool:
             mine = host.replica.everything(STORE)
             held = host.replica.placement.held(name, cluster.replicas)
             for key, partition in lone.items():
-                if partition not in held or not host.mover.ready(partition, cluster.replicas):
+                if partition not in held or not host.rebalancer.ready(partition, cluster.replicas):
                     continue
-                if "a" in host.mover.unheard(partition, cluster.replicas):
+                if "a" in host.rebalancer.unheard(partition, cluster.replicas):
                     named.add(name + key)
                 elif name + key in named:
                     heard.add(name + key)
@@ -268,12 +268,12 @@ def heard_means_complete(cluster: Cluster) -> bool:
 
 
 def test_a_returning_host_counts_as_heard_once_all_its_updates_arrive() -> None:
-    assert heard_means_complete(Cluster("abcd", mover=QUIET))
+    assert heard_means_complete(Cluster("abcd", rebalancer=QUIET))
 
 
 def test_mutant_heard_at_its_word_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(AbsentMembers, "_sources", lambda *of: set[str]())
-    assert not heard_means_complete(Cluster("abcd", mover=QUIET))
+    assert not heard_means_complete(Cluster("abcd", rebalancer=QUIET))
 
 
 def ready_means_complete(cluster: Cluster) -> bool:
@@ -296,21 +296,21 @@ def ready_means_complete(cluster: Cluster) -> bool:
 
 
 def test_ready_means_that_writers_by_the_old_ring_were_waited_for() -> None:
-    assert ready_means_complete(Cluster(mover=QUIET))
+    assert ready_means_complete(Cluster(rebalancer=QUIET))
 
 
 def test_mutant_ready_before_the_last_writer_spoke_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(ShardAcquisition, "_everyone_spoke", lambda self: True)
-    assert not ready_means_complete(Cluster(mover=QUIET))
+    assert not ready_means_complete(Cluster(rebalancer=QUIET))
 
 
 def test_mutant_gaining_from_one_owner_only_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two former owners, each with updates that the other does not have yet."""
 
     def holds() -> bool:
-        cluster = Cluster("abc", mover=QUIET)
+        cluster = Cluster("abc", rebalancer=QUIET)
         cluster.fill(100)
         cluster.network.part("b", "c")
         for number in range(100):
@@ -346,12 +346,12 @@ def test_partitions_are_not_ready_before_they_are_here() -> None:
     joiner = cluster.add("d")
     cluster.run(1.0)
     gained = joiner.replica.placement.gained("d", 2)
-    assert gained and not any(joiner.mover.ready(p, 2) for p in gained)
-    assert not joiner.mover.report().ready
+    assert gained and not any(joiner.rebalancer.ready(p, 2) for p in gained)
+    assert not joiner.rebalancer.report().ready
     start = cluster.queue.now
     cluster.settle()
     assert cluster.queue.now - start > 1  # throttled
-    assert all(joiner.mover.ready(p, 2) for p in gained)
+    assert all(joiner.rebalancer.ready(p, 2) for p in gained)
 
 
 def test_a_move_without_former_owners_is_reported_and_continues() -> None:
@@ -360,7 +360,9 @@ def test_a_move_without_former_owners_is_reported_and_continues() -> None:
     cluster.kill("b")
     cluster.settle(200)
     assert any("no former owner" in p for h in cluster.hosts.values() for p in h.hooks.problems)
-    unheard = {x for h in "acde" for p in range(256) for x in cluster.hosts[h].mover.unheard(p, 1)}
+    unheard = {
+        x for h in "acde" for p in range(256) for x in cluster.hosts[h].rebalancer.unheard(p, 1)
+    }
     assert unheard == {"b"}
     lost = [key for key in cluster.written if not cluster.holders(key)]
     assert set(cluster.missing()) == set(lost)
@@ -369,9 +371,9 @@ def test_a_move_without_former_owners_is_reported_and_continues() -> None:
 def test_an_older_ring_is_ignored_and_a_malformed_message_refused() -> None:
     cluster = Cluster()
     cluster.settle()
-    mover = cluster.hosts["a"].mover
-    mover.on_ring(Ring.of(1, "a"))
-    assert mover.report().epoch == 1 and mover.report().ready
+    rebalancer = cluster.hosts["a"].rebalancer
+    rebalancer.on_ring(Ring.of(1, "a"))
+    assert rebalancer.report().epoch == 1 and rebalancer.report().ready
     for message in (
         {},
         {"k": "rescanned"},
@@ -379,24 +381,24 @@ def test_an_older_ring_is_ignored_and_a_malformed_message_refused() -> None:
         {"k": "x", "epoch": 1},
     ):
         with pytest.raises(UsageError):
-            mover.on_message("b", message)
-    mover.on_message("b", {"k": "rescanned", "epoch": 77})  # of another ring
-    assert mover.statistics()["leaving"] is False
+            rebalancer.on_message("b", message)
+    rebalancer.on_message("b", {"k": "rescanned", "epoch": 77})  # of another ring
+    assert rebalancer.statistics()["leaving"] is False
 
 
 def test_members_that_left_are_not_waited_for_and_new_ones_are() -> None:
     """A host that starts again knows an older list of members than its ring."""
     cluster = Cluster("abc", replicas=2)
     cluster.settle()
-    mover = cluster.hosts["a"].mover
+    rebalancer = cluster.hosts["a"].rebalancer
     cluster.cut_off("b")
-    mover.on_members("abcxyz")
-    mover.on_ring(Ring.of(5, "abc", "bc"))
-    waiting = mover.statistics()["gaining"]
+    rebalancer.on_members("abcxyz")
+    rebalancer.on_ring(Ring.of(5, "abc", "bc"))
+    waiting = rebalancer.statistics()["gaining"]
     assert isinstance(waiting, dict)
     assert {"x", "y", "z"} <= set(waiting["waiting_for_members"])
-    mover.on_members("abcw")
-    waiting = mover.statistics()["gaining"]
+    rebalancer.on_members("abcw")
+    waiting = rebalancer.statistics()["gaining"]
     assert isinstance(waiting, dict)
     assert not {"x", "y", "z"} & set(waiting["waiting_for_members"])
     assert "w" in waiting["waiting_for_members"]

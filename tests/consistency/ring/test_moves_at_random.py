@@ -23,7 +23,9 @@ class Nemesis:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.cluster = Cluster("abcd", seed=seed, replicas=self.rng.choice([2, 3]), mover=CONFIG)
+        self.cluster = Cluster(
+            "abcd", seed=seed, replicas=self.rng.choice([2, 3]), rebalancer=CONFIG
+        )
         self.cluster.fill(60)
         self.number = 0
         self.names = iter("efghij")
@@ -33,7 +35,7 @@ class Nemesis:
         return [n for n, h in self.cluster.hosts.items() if not h.incarnation.over]
 
     def serving(self) -> list[str]:
-        return [n for n in self.alive() if not self.cluster.hosts[n].mover.leaving]
+        return [n for n in self.alive() if not self.cluster.hosts[n].rebalancer.leaving]
 
     def write(self) -> None:
         for _ in range(self.rng.randint(1, 20)):
@@ -60,7 +62,7 @@ class Nemesis:
     def drain(self) -> None:
         if len(self.serving()) > 3 and self.serving() == self.alive():
             name = self.rng.choice(self.serving())
-            self.cluster.hosts[name].mover.drain(lambda: self.drained.append(name))
+            self.cluster.hosts[name].rebalancer.drain(lambda: self.drained.append(name))
 
     def destroy_the_drained(self) -> None:
         for name in self.drained:
@@ -92,7 +94,7 @@ class Nemesis:
         cluster.run(30)
 
     def _quiet(self) -> bool:
-        waiting = [n for n in self.alive() if self.cluster.hosts[n].mover.leaving]
+        waiting = [n for n in self.alive() if self.cluster.hosts[n].rebalancer.leaving]
         return set(waiting) <= set(self.drained)
 
 

@@ -26,19 +26,19 @@ def lose(cluster: Cluster, host: str, keys: int) -> None:
 
 
 def test_now_and_then_hosts_compare_by_themselves() -> None:
-    cluster = Cluster(replicas=3, mover=RebalancerConfig(anti_entropy_s=10.0))
+    cluster = Cluster(replicas=3, rebalancer=RebalancerConfig(anti_entropy_s=10.0))
     cluster.fill(50)
     lose(cluster, "b", 20)
     assert not same_everywhere(cluster)
     cluster.run(40)
     assert same_everywhere(cluster)
-    periodic = [host.mover.maintenance.periodic for host in cluster.hosts.values()]
+    periodic = [host.rebalancer.maintenance.periodic for host in cluster.hosts.values()]
     assert all(2 <= count <= 10 for count in periodic)
 
 
 def test_a_peer_that_comes_back_is_compared_with_at_once() -> None:
     """Convergence within 2 s after a heal, though the logs are gone."""
-    cluster = Cluster(replicas=3, mover=QUIET)
+    cluster = Cluster(replicas=3, rebalancer=QUIET)
     cluster.fill(50)
     cluster.cut_off("c")
     for number in range(30):
@@ -51,33 +51,33 @@ def test_a_peer_that_comes_back_is_compared_with_at_once() -> None:
     cluster.queue.run_until(healed + 2, lambda: same_everywhere(cluster))
     assert same_everywhere(cluster)
     cluster.run(0.1)
-    reports = cluster.hosts["a"].mover.reports()
+    reports = cluster.hosts["a"].rebalancer.reports()
     assert reports[-1].peer == "c" and reports[-1].keys_changed >= 30
 
 
 def test_a_gap_is_mended_and_earns_the_vector() -> None:
-    cluster = Cluster(replicas=3, mover=QUIET)
+    cluster = Cluster(replicas=3, rebalancer=QUIET)
     cluster.fill(50)
     lose(cluster, "b", 40)
     a, b = cluster.hosts["a"], cluster.hosts["b"]
     actor = b.replica.actor
     assert a.replica.applied.get(actor, 0) < b.replica.head
-    a.mover.sync_needed("b")
+    a.rebalancer.sync_needed("b")
     cluster.run(2)
     assert a.replica.everything(STORE) == b.replica.everything(STORE)
     assert a.replica.applied[actor] == b.replica.head
-    statistics = a.mover.statistics()["upkeep"]
+    statistics = a.rebalancer.statistics()["upkeep"]
     assert isinstance(statistics, dict) and statistics["asked"] == 1 <= statistics["advanced"]
 
 
 def test_a_gap_waits_until_the_peer_is_back() -> None:
-    cluster = Cluster(replicas=3, mover=QUIET)
+    cluster = Cluster(replicas=3, rebalancer=QUIET)
     cluster.fill(50)
     lose(cluster, "b", 40)
     cluster.cut_off("b")
     cluster.run(1)
     a, b = cluster.hosts["a"].replica, cluster.hosts["b"].replica
-    cluster.hosts["a"].mover.sync_needed("b")
+    cluster.hosts["a"].rebalancer.sync_needed("b")
     cluster.run(10)
     assert a.applied.get(b.actor, 0) < b.head
     cluster.network.heal()
@@ -88,14 +88,14 @@ def test_a_gap_waits_until_the_peer_is_back() -> None:
 def test_where_owners_differ_a_gap_earns_the_vector_of_that_peer_alone() -> None:
     """Each host holds two thirds; `b` says of `c`'s updates nothing about what `b` is not told. It
     answers for the actor as well that it was before it lost what was in memory only."""
-    cluster = Cluster("abcde", replicas=2, mover=QUIET)
+    cluster = Cluster("abcde", replicas=2, rebalancer=QUIET)
     cluster.fill(300)
     a, b = cluster.hosts["a"], cluster.hosts["b"]
     lose(cluster, "b", 100)
     b.replica.applied[cluster.hosts["c"].replica.actor] = 10**6
     b.replica.own_actors.append(77)
     b.replica.applied[77] = 5
-    a.mover.sync_needed("b")
+    a.rebalancer.sync_needed("b")
     cluster.run(3)
     assert a.replica.advanced == [{b.replica.actor: b.replica.head, 77: 5}]
     mine = a.replica.everything(STORE)
@@ -103,7 +103,7 @@ def test_where_owners_differ_a_gap_earns_the_vector_of_that_peer_alone() -> None
 
 
 def test_with_all_others_compared_all_vectors_are_earned() -> None:
-    cluster = Cluster("abcd", replicas=2, mover=RebalancerConfig(anti_entropy_s=2.0))
+    cluster = Cluster("abcd", replicas=2, rebalancer=RebalancerConfig(anti_entropy_s=2.0))
     cluster.fill(300)
     cluster.run(1)
     for host in cluster.hosts.values():
@@ -120,7 +120,7 @@ def earns_only_what_is_here(cluster: Cluster) -> bool:
     a = cluster.hosts["a"]
     for name in "bcd":
         lose(cluster, name, 60)
-    cluster.hosts["a"].mover.sync_needed("b")
+    cluster.hosts["a"].rebalancer.sync_needed("b")
     cluster.run(3)
     mine = a.replica.everything(STORE)
     for name in "bcd":
@@ -136,7 +136,7 @@ def earns_only_what_is_here(cluster: Cluster) -> bool:
 
 
 def test_a_vector_is_earned_only_for_what_is_here() -> None:
-    assert earns_only_what_is_here(Cluster("abcd", mover=QUIET))
+    assert earns_only_what_is_here(Cluster("abcd", rebalancer=QUIET))
 
 
 def test_mutant_a_vector_earned_by_half_a_comparison_is_caught(
@@ -156,4 +156,4 @@ def test_mutant_a_vector_earned_by_half_a_comparison_is_caught(
         "_earn",
         lambda self, peer, ring, reports, _: earn(self, peer, ring, reports, True),
     )
-    assert not earns_only_what_is_here(Cluster("abcd", mover=QUIET))
+    assert not earns_only_what_is_here(Cluster("abcd", rebalancer=QUIET))

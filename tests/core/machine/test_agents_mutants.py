@@ -124,7 +124,7 @@ class _RowsByName(AgentRows):
 
     __slots__ = ()
 
-    def life_of(self, name: str) -> int:
+    def incarnation_of(self, name: str) -> int:
         return crc32(name.encode())
 
     def create(self, record: AgentRecord) -> None:

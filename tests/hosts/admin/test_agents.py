@@ -97,7 +97,7 @@ async def test_a_stream_is_read_as_events_and_goes_on_behind_the_last_one(
         gone = {**accept, "Idempotency-Key": "r-2", "Last-Event-ID": "2"}
         assert (await read(order, gone))[0] == 410
         assert (await read(order, {}))[0] == 400, "it answers in pieces"
-        writer: Any = host.runtime.agents.here["writer"].agent
+        writer: Any = host.runtime.agents.live["writer"].agent
         writer.closed = False
         async with http.post(
             url, json={"method": "count", "args": [10**9]}, headers=accept

@@ -54,7 +54,7 @@ async def test_a_future_and_a_deadline(harness: AgentCluster, at: str) -> None:
     opening = opener.ask.open()  # shared: it waits for the turn that holds the mailbox
     assert not opening.done()
     holder = next(
-        host.runtime.agents.here[name] for host in harness.hosts if name in host.runtime.agents.here
+        host.runtime.agents.live[name] for host in harness.hosts if name in host.runtime.agents.live
     )
     await until(lambda: getattr(holder.agent, "gate", None))  # it may still be activating
     if at == "b":  # the host it went to counts by itself, from when it came
@@ -83,7 +83,7 @@ async def test_the_pending_asks_of_a_host_are_limited(
     with pytest.raises(Overloaded):
         await scribe.note("one too many")
     scribe.tell.note("nobody waits for a tell")
-    here = next(host.runtime.agents.here for host in harness.hosts if host.id == at)
+    here = next(host.runtime.agents.live for host in harness.hosts if host.id == at)
     await until(lambda: scribe.name in here)
     scribe_there: Any = here[scribe.name].agent
     await until(lambda: getattr(scribe_there, "gate", None))  # it may still be activating
@@ -170,7 +170,7 @@ async def test_a_full_mailbox_refuses_or_has_the_caller_wait(
 ) -> None:
     for cls in (Small, Patient):
         _, small = await start(harness, cls, at)
-        here = next(h for h in harness.hosts if h.id == at).runtime.agents.here
+        here = next(h for h in harness.hosts if h.id == at).runtime.agents.live
         running = small.ask.hold()
         activation = None
         while activation is None or activation.turn is None:

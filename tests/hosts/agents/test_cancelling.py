@@ -23,7 +23,7 @@ async def start(harness: AgentCluster, at: str) -> tuple[Any, Any]:
     await first.agents.start(Worker, name, hints={"host": at})
     there = next(host for host in harness.hosts if host.id == at)
     assert await first.agents.get(name).read() == []
-    return first.agents.get(name), there.runtime.agents.here[name].agent
+    return first.agents.get(name), there.runtime.agents.live[name].agent
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
@@ -160,7 +160,7 @@ async def test_a_call_is_stopped_where_its_agent_moved_to(harness: AgentCluster)
     there.gate.set()
     await moving
     assert await opening == "released"
-    here = harness.hosts[2].runtime.agents.here
+    here = harness.hosts[2].runtime.agents.live
     await until(lambda: worker.name in here)
     await until(lambda: "begun" in getattr(here[worker.name].agent, "lines", ()))
     assert pending.cancel()

@@ -68,7 +68,7 @@ async def test_no_agent_of_a_lost_lease_may_act_however_slow_the_slices_are(
 
     async with VirtualCluster.local(1) as cluster:
         _, parts = await start_agents(cluster)
-        former = list(parts.activations.here.values())
+        former = list(parts.activations.live.values())
         monkeypatch.setattr(time_slicing, "in_slices", slowly)
         # Otherwise the new bindings would end the activations before the slices do.
         monkeypatch.setattr(parts.activations, "on_changes", lambda changes: None)

@@ -63,7 +63,7 @@ async def test_a_delayed_call_is_refused_only_if_overtaken(monkeypatch, route, i
         for source, target in pairwise(route):
             if source == target:
                 engine = cluster.hosts[source].runtime.agents
-                engine.parts.restarts.restart(engine.here["notes"], "a test")
+                engine.parts.restarts.restart(engine.live["notes"], "a test")
             else:
                 await agents.move("notes", target)
         await asyncio.sleep(0.1)

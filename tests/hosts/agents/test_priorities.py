@@ -48,7 +48,7 @@ async def test_a_busy_agent_takes_what_is_urgent_first(harness: AgentCluster, at
     name = harness.name()
     scribe: Any = await a.agents.start(Scribe, name, hints={"host": at})
     held = scribe.ask.hold()
-    here = next(host for host in harness.hosts if host.id == at).runtime.agents.here
+    here = next(host for host in harness.hosts if host.id == at).runtime.agents.live
     await until(lambda: name in here and getattr(here[name].agent, "gate", None))
     for number in range(3):
         for priority in ("low", "normal", "high"):

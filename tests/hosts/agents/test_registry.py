@@ -249,7 +249,7 @@ async def test_a_host_that_has_not_heard_of_an_agent_yet_asks_the_group_before_i
     name, group = harness.name(), b.runtime.group
     directory = b.runtime.agents.parts.directory
     await a.agents.start(Scribe, name, hints={"host": "b"})
-    assert name not in b.runtime.agents.here
+    assert name not in b.runtime.agents.live
     look, read_point, heard = directory.lookup, group.read_point, list[str]()
 
     async def hear(level: str, timeout: float | None) -> object:

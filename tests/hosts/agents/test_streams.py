@@ -30,7 +30,7 @@ async def start(harness: AgentCluster, at: str) -> tuple[Any, Any]:
     await first.agents.start(Writer, name, hints={"host": at})
     assert await first.agents.get(name).given() == 0
     there = next(host for host in harness.hosts if host.id == at)
-    return first.agents.get(name), there.runtime.agents.here[name].agent
+    return first.agents.get(name), there.runtime.agents.live[name].agent
 
 
 def is_idle(writer: Any) -> bool:
@@ -123,7 +123,7 @@ async def test_ten_thousand_pieces_over_a_move(harness: AgentCluster, at: str) -
     stream = writer.options(request_id="r-1").count(PIECES)
     numbers = [(await anext(stream))["n"] for _ in range(100)]
     await harness.hosts[0].agents.move(writer.name, "c")
-    here = harness.hosts[2].runtime.agents.here
+    here = harness.hosts[2].runtime.agents.live
     await until(lambda: writer.name in here)
     numbers += [(await anext(stream))["n"] for _ in range(4000)]
     await stream.aclose()  # the connection is lost; another host goes on

@@ -51,7 +51,7 @@ async def test_a_move_waits_for_a_stream_that_ends_in_time(
     a, *_ = harness.hosts
     writer = await start(harness)
     reading = asyncio.create_task(read(getattr(writer, method)(30, 2.0)))
-    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.live[writer.name].streams())
     moving = asyncio.create_task(a.agents.move(writer.name, "c", timeout=90))
     if method == "read_aloud":
         await asyncio.sleep(30)  # tidy-ok: in virtual time, amid the stream
@@ -68,7 +68,7 @@ async def test_a_stream_that_goes_on_is_ended_for_the_move(
     a, *_ = harness.hosts
     writer = await start(harness)
     reading = asyncio.create_task(read(getattr(writer, method)(1000, 1.0)))
-    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.live[writer.name].streams())
     began = a.runtime.group.clock.monotonic()
     behind = asyncio.create_task(writer.options(timeout=60).written())
     assert (await a.agents.move(writer.name, "c", timeout=20)).host == "c"
@@ -114,7 +114,7 @@ async def test_a_stream_that_can_be_repeated_begins_again_if_nothing_was_read(
     a, *_ = harness.hosts
     writer = await start(harness)
     reading = asyncio.create_task(read(writer.options(**options).read_aloud(3, 2.0)))
-    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.live[writer.name].streams())
     await a.agents.move(writer.name, "c", timeout=1)
     assert await reading == ([f"{n} on c" for n in range(3)], None)
     other = {name: "r-2" if name == "request_id" else value for name, value in options.items()}
@@ -129,7 +129,7 @@ async def test_a_stream_that_can_be_repeated_begins_again_if_nothing_was_read(
 async def test_a_move_that_nobody_asked_for_ends_no_stream(harness: AgentCluster) -> None:
     writer = await start(harness)
     reading = asyncio.create_task(read(writer.slow(8, 1.0)))
-    await until(lambda: harness.hosts[1].runtime.agents.here[writer.name].streams())
+    await until(lambda: harness.hosts[1].runtime.agents.live[writer.name].streams())
     for host in harness.hosts[:2]:  # from elsewhere, and from where it is
         move = host.runtime.agents.parts.migration.move
         with pytest.raises(NotCommitted, match="an open stream"):
@@ -150,10 +150,10 @@ async def test_a_host_is_drained_while_its_agents_give_streams(timeout_s: int) -
         silent = [harness.name("silent") for _ in range(5)]
         await asyncio.gather(*(a.agents.start(Scribe, one, hints={"host": "b"}) for one in silent))
         reading = [asyncio.create_task(read(one.slow(20, 1.0))) for one in writers]
-        await until(lambda: all(b.runtime.agents.here[one.name].streams() for one in writers))
+        await until(lambda: all(b.runtime.agents.live[one.name].streams() for one in writers))
         began = a.runtime.group.clock.monotonic()
         draining = asyncio.create_task(a.agents.drain("b", timeout=timeout_s))
-        await until(lambda: not any(name in b.runtime.agents.here for name in silent))
+        await until(lambda: not any(name in b.runtime.agents.live for name in silent))
         assert a.runtime.group.clock.monotonic() - began < 2
         assert await draining >= len(writers) + len(silent)
         assert a.runtime.group.clock.monotonic() - began < min(21, timeout_s)
@@ -190,9 +190,9 @@ async def test_a_stream_reaches_a_local_agent_after_the_lease_was_in_doubt() -> 
         b, network = cluster.hosts["b"], cluster.world.network
         for link in network.of("b"):
             network.block(link, 60)
-        await until(lambda: not b.runtime.agents.here[name].holds)
+        await until(lambda: not b.runtime.agents.live[name].holds)
         reading = asyncio.create_task(read(b.agents.get(Writer, name).recite(1)))
         await until(lambda: b.runtime.agents.parts.calls.finder.holds)
         network.heal()
         assert await reading == ([{"n": 1}], None)
-        assert b.runtime.agents.here[name].holds, "the agent stayed"
+        assert b.runtime.agents.live[name].holds, "the agent stayed"

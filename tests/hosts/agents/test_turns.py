@@ -46,9 +46,9 @@ async def test_an_idle_agent_leaves_the_memory_and_the_next_message_brings_it_ba
     agent = await a.agents.start(Starts, name, hints={"host": "a"})
     assert await agent.counts() == [1, 1]
     engine = a.runtime.agents
-    activation = engine.here[name]
+    activation = engine.live[name]
     await until(lambda: activation.idle)
     assert await engine.parts.activations.passivate(activation)
-    assert name not in engine.here
+    assert name not in engine.live
     assert (await a.agents.whereis(name)).status == "passive"
     assert await harness.hosts[1].agents.get(name).counts() == [1, 2]

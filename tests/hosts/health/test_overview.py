@@ -22,7 +22,7 @@ async def test_deadlocks_and_restarts_are_named_beside_an_older_host():
         two = await a.agents.start(Proud, "two", hints={"host": "b"})
         await asyncio.gather(one.greet("two"), two.greet("one"), return_exceptions=True)
         parts = b.runtime.agents.parts
-        parts.restarts.restart(parts.activations.here["one"], "no Unicode: \udc80")
+        parts.restarts.restart(parts.activations.live["one"], "no Unicode: \udc80")
         await pause(2)
         for _ in range(3):
             two.tell.greet("one")

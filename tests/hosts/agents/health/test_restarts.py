@@ -113,7 +113,7 @@ async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /)
     await harness.pass_time(10)
     began = ups()[0][1]
     assert [round(at - began, 1) for _, at, _ in ups()] == [0.0, 0.0, 0.2, 0.6]
-    assert "x" in harness.a.here and harness.a.problems == []
+    assert "x" in harness.a.live and harness.a.problems == []
 
 
 async def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried(
@@ -133,7 +133,7 @@ async def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried(
     await harness.a.parts.restarts.retry("x")
     harness.a.bring_up("x")
     await harness.settle()
-    assert "x" in harness.a.here and harness.a.here["x"].brought_up.done()
+    assert "x" in harness.a.live and harness.a.live["x"].brought_up.done()
 
 
 @pytest.mark.parametrize(
@@ -164,7 +164,7 @@ async def test_messages_wait_while_their_agent_restarts(harness: FakeCluster, /)
     with pytest.raises(Fenced, match="a leg came off"):
         harness.a.bring_up("x")
     await harness.pass_time(5)
-    assert harness.a.bring_up("x") is harness.a.here["x"]
+    assert harness.a.bring_up("x") is harness.a.live["x"]
 
 
 # --- agents that hang -----------------------------------------------------------------------------
@@ -177,7 +177,7 @@ async def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing(
     former = harness.a.bring_up("x")
     former.post(hang, label="hang")
     await harness.pass_time(20)
-    assert harness.a.here["x"] is not former and not former.alive
+    assert harness.a.live["x"] is not former and not former.alive
     bound = harness.b.group.machine.agent("x")
     assert bound is not None and bound.epoch > record.epoch and bound.host == "a"
     assert [epoch for _, _, epoch in ups()] == [record.epoch, bound.epoch]
@@ -195,7 +195,7 @@ async def test_a_mailbox_that_does_not_move_is_found(harness: FakeCluster, /) ->
     former._pump.cancel()  # a mistake of ours: nobody takes the messages
     waiting = former.post(hang, label="work")
     await harness.pass_time(20)
-    assert harness.a.here["x"] is not former and waiting.ended
+    assert harness.a.live["x"] is not former and waiting.ended
     assert "messages are waiting, but no turn starts" in harness.a.problems[0]
 
 
@@ -210,7 +210,7 @@ async def test_a_paused_host_blames_nobody(harness: FakeCluster, /) -> None:
         supervisor.on_beat(harness.a.now())
         supervisor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]
         await harness.pass_time(0.1)
-    assert harness.a.here["x"] is former and harness.a.problems == []
+    assert harness.a.live["x"] is former and harness.a.problems == []
 
 
 # --- agents that grow -----------------------------------------------------------------------------
@@ -226,10 +226,10 @@ async def test_an_agent_that_uses_too_much_memory_is_asked_to_clean_up(
     harness.a.used_bytes["x"] = 1024 * 1024
     await harness.pass_time(5)
     assert len([one for one in log if one[0] == "clean_up"]) == 1
-    assert harness.a.parts.supervisor.of(harness.a.here["x"])["findings"] == ["high_memory"]
+    assert harness.a.parts.supervisor.of(harness.a.live["x"])["findings"] == ["high_memory"]
     harness.a.used_bytes["x"] = 1000
     await harness.pass_time(5)
-    assert harness.a.parts.supervisor.of(harness.a.here["x"])["findings"] == []
+    assert harness.a.parts.supervisor.of(harness.a.live["x"])["findings"] == []
 
 
 async def test_the_memory_that_an_object_references_is_counted(harness: FakeCluster, /) -> None:
@@ -239,7 +239,7 @@ async def test_the_memory_that_an_object_references_is_counted(harness: FakeClus
     agent.leak = [b"x" * 10_000 for _ in range(200)]
     await harness.pass_time(15)
     assert [one for one in log if one[0] == "clean_up"]
-    assert harness.a.parts.supervisor.of(harness.a.here["x"])["used_bytes"] > 1_900_000
+    assert harness.a.parts.supervisor.of(harness.a.live["x"])["used_bytes"] > 1_900_000
 
 
 # --- injected bugs --------------------------------------------------------------------------------

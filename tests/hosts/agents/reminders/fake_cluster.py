@@ -137,7 +137,7 @@ class MiniEngine:
         self.tenancy = FakeTenancy()
         self.bindings = Bindings(host.group)
         self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
-        self.here: dict[str, Activation] = {}
+        self.live: dict[str, Activation] = {}
         self.running: dict[Activation, None] = {}
         self.used_bytes: dict[str, int] = {}
         """The reported size of an agent's state."""
@@ -161,7 +161,7 @@ class MiniEngine:
             reminders=reminders(me.context, self.this_host),
             timers=Timers(me.context),
             restarts=restarts,
-            supervisor=HealthMonitor(me.context, self.here, restarts, StateCopies(me.context)),
+            supervisor=HealthMonitor(me.context, self.live, restarts, StateCopies(me.context)),
         )
         self.may_act = self.tenancy.valid
         self.repair_of = restarts.repair_of
@@ -206,7 +206,7 @@ class MiniEngine:
         record = self.group.machine.agent(name)
         if record is None:
             raise AgentNotFound(name)
-        found = self.here.get(name)
+        found = self.live.get(name)
         if found is not None and found.epoch == record.epoch:
             return found
         if not self.placed_here(record):
@@ -218,7 +218,7 @@ class MiniEngine:
         self.parts.restarts.check(name)
         me: Any = self
         made = Activation(me, record, self.classes.find(record.kind), spec_of(record.spec))
-        self.here[name] = made
+        self.live[name] = made
         made.start()
         return made
 
@@ -228,7 +228,7 @@ class MiniEngine:
         machine = self.group.machine
         changes = machine.agent_changes
         for name, record, _ in changes:
-            activation = self.here.get(name)
+            activation = self.live.get(name)
             if activation is None:
                 continue
             if record is None or record.epoch != activation.epoch:
@@ -240,7 +240,7 @@ class MiniEngine:
 
     def let_go(self, name: str) -> None:
         """Deactivate the agent, as a passivation, a move or a loss does."""
-        activation = self.here.pop(name, None)
+        activation = self.live.pop(name, None)
         if activation is not None:
             self.parts.timers.on_gone(activation)
             self.parts.supervisor.on_gone(activation)
@@ -252,7 +252,7 @@ class MiniEngine:
             if hasattr(part, "stop"):
                 part.stop()
         await self.parts.restarts.wait_stopped()
-        for activation in list(self.here.values()):
+        for activation in list(self.live.values()):
             self.let_go(activation.name)
             await activation.wait_ended()
 

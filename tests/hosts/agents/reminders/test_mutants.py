@@ -146,7 +146,7 @@ class OnlyInMemory(Reminders):
     """Fires for agents that are in memory."""
 
     def _begin(self, delivery: Delivery) -> None:
-        here = self._this_host.bring_up.__self__.here  # type: ignore[attr-defined]
+        here = self._this_host.bring_up.__self__.live  # type: ignore[attr-defined]
         if delivery.name in here:
             super()._begin(delivery)
 

@@ -135,9 +135,9 @@ async def test_a_reminder_activates_a_passive_agent(harness: FakeCluster, /) -> 
     await harness.start(Clerk)
     await harness.turn("x", remind("bill", after=5))
     harness.a.let_go("x")
-    assert harness.a.here == {}
+    assert harness.a.live == {}
     await harness.pass_time(6)
-    assert harness.value("x", "bill") == 1 and "x" in harness.a.here
+    assert harness.value("x", "bill") == 1 and "x" in harness.a.live
 
 
 async def test_missed_ones_fire_on_recovery_and_say_how_many_there_were(
@@ -187,10 +187,10 @@ async def test_a_reminder_fires_once_though_two_hosts_think_they_own_the_agent(
     await harness.take_over("x", "b")
     await harness.pass_time(4)
     assert [host for host, *_ in fired] == ["a", "b"] and harness.value("x", "tick", "b") == 1
-    assert harness.a.here["x"].turn is not None
+    assert harness.a.live["x"].turn is not None
     harness.mini.hosts["a"].cut = False  # its commit comes through; it has applied nothing yet
     await harness.pass_time(2)
-    assert harness.a.here == {} and refused == ["x"]
+    assert harness.a.live == {} and refused == ["x"]
     assert harness.value("x", "tick", "b") == 1
     await harness.pass_time(30)
     assert [host for host, *_ in fired] == ["a", "b", "b", "b", "b"]
@@ -328,5 +328,5 @@ async def test_invalid_reminder_arguments_are_refused(harness: FakeCluster, /) -
 
     await harness.turn("x", wrong)
     with pytest.raises(UsageError, match="must be called in a turn"):
-        await harness.a.here["x"].agent.remind("x", after=1)
+        await harness.a.live["x"].agent.remind("x", after=1)
     assert harness.a.group.machine.reminders("x") == []

@@ -56,7 +56,7 @@ async def test_timers_fire_once_or_periodically_until_cancelled(harness: FakeClu
     every.cancel()
     await harness.pass_time(31)
     assert len(clock.ticks) == 4
-    assert not harness.a.parts.timers.has(harness.a.here["x"])
+    assert not harness.a.parts.timers.has(harness.a.live["x"])
 
 
 async def test_timers_that_came_due_during_a_suspension_fire_on_waking(
@@ -95,13 +95,13 @@ async def test_a_timer_that_outlasts_its_period_does_not_pile_up(harness: FakeCl
     clock.timer(clock.tick, every=1)
     await harness.pass_time(10.5)
     assert [round(at - began, 1) for at in clock.ticks] == [1.0, 4.0, 7.0, 10.0]
-    assert len(harness.a.here["x"].queue) == 0
+    assert len(harness.a.live["x"].queue) == 0
 
 
 async def test_a_timer_ends_with_its_activation(harness: FakeCluster, /) -> None:
     clock = await clock_of(harness)
     clock.timer(clock.tick, every=1)
-    activation = harness.a.here["x"]
+    activation = harness.a.live["x"]
     assert harness.a.parts.timers.has(activation)
     harness.a.let_go("x")
     await harness.pass_time(10)
@@ -121,7 +121,7 @@ async def test_no_turn_begins_while_the_host_may_not_act(harness: FakeCluster, /
     with pytest.raises(Fenced):
         clock.timer(clock.tick, every=1)
     harness.a.tenancy.believes = True
-    harness.a.here["x"].nudge()
+    harness.a.live["x"].nudge()
     await harness.pass_time(1.5)
     assert len(clock.ticks) == 2  # the delayed one, and then on schedule
 
@@ -136,7 +136,7 @@ async def test_a_timer_that_fires_on_an_old_host_is_fenced(harness: FakeCluster,
     harness.mini.hosts["a"].cut = False  # the old host commits what its timer wrote
     await harness.pass_time(5)
     assert len(clock.ticks) >= 1 and harness.value("x", "ticks", "b") is None
-    assert harness.a.here == {}
+    assert harness.a.live == {}
 
 
 class RunsAtOnce(Timers):

@@ -16,7 +16,7 @@ from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
 from quorate.hosts.agents.state.buffer import Dots, Draft, copied
 from quorate.hosts.agents.state.cleanup import is_left
-from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, life_of, scope_of
+from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, incarnation_of, scope_of
 from quorate.hosts.agents.state.markers import (
     DOTS_MAX,
     NO_TURN,
@@ -36,7 +36,7 @@ from quorate.hosts.agents.state.memory import AgentMemory
 @given(st.integers(0, 1 << 62))
 def test_an_incarnation_is_parsed_from_its_scope(life: int) -> None:
     scope = scope_of("any", life, kept=False)
-    assert scope == base36(life) and life_of(scope) == life and "/" not in scope
+    assert scope == base36(life) and incarnation_of(scope) == life and "/" not in scope
 
 
 @given(st.text(min_size=1), st.text(min_size=1))
@@ -45,7 +45,7 @@ def test_the_scopes_of_names_are_separate_and_belong_to_no_incarnation(
 ) -> None:
     mine, theirs = scope_of(one, 1, kept=True), scope_of(other, 1, kept=True)
     assert (mine == theirs) == (one == other)
-    assert "/" not in mine and life_of(mine) is None
+    assert "/" not in mine and incarnation_of(mine) is None
 
 
 @given(st.text(min_size=1, max_size=20), st.text(min_size=1, max_size=20))
