@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
@@ -39,8 +39,10 @@ from quorate.hosts.client.interface import Client
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.runs import RemoteRuns
 from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
+from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.health.diagnosis import Health, health_of
+from quorate.hosts.queues.queue import Queue
 
 GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
@@ -231,6 +233,12 @@ class RemoteClient(Client):
     @property
     def _guards(self) -> Guards:
         return self._parts.guards
+
+    def _queue(self, *args: Any, **options: Any) -> Queue[Any]:
+        return Queue(self._parts.transport, cast(Any, self._parts.jobs), *args, **options)
+
+    def _topic(self, name: str, kind: Any, **limits: float | None) -> RemoteTopic:
+        return RemoteTopic(self._parts.groups, name, kind, **limits)
 
     def store(self, name: str, **options: Any) -> Store:
         if options.pop("merge", None) is not None:

@@ -24,7 +24,7 @@ def _topic(call: Call, where: Where) -> Topic[Any]:
     options: Any = where[1]
     if any(value is not None for value in options.values()):
         demand("operate", call.role, f"setting the retention of topic {where[0]!r:.60}")
-    return call.host.agents.topic(where[0], **options)
+    return call.host.topic(where[0], **options)
 
 
 async def publish(
