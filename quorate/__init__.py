@@ -16,7 +16,7 @@ from quorate.core import aliases as _aliases
 from quorate.core.version import VERSION as __version__
 
 if TYPE_CHECKING:
-    from quorate.consistency.cache.cached import Cache
+    from quorate.consistency.cache.cache import Cache
     from quorate.consistency.cache.records import ComputationFailed
     from quorate.consistency.events.event import VersionConflict
     from quorate.consistency.events.log import EventLog
@@ -136,7 +136,7 @@ if TYPE_CHECKING:
     from quorate.hosts.model.durable import TakenBack, durable, request_id
     from quorate.hosts.model.former_names import former_names
     from quorate.hosts.model.hooks import options, shared
-    from quorate.hosts.model.timing import Goal, within
+    from quorate.hosts.model.method_latency import Goal, within
     from quorate.hosts.model.topic_messages import Message, on
     from quorate.hosts.queues.handler_runner import Stage
     from quorate.hosts.queues.job import Job
@@ -153,7 +153,7 @@ _aliases.install()
 _HOMES = {
     "quorate.consistency.events.event": ("VersionConflict",),
     "quorate.consistency.events.log": ("EventLog",),
-    "quorate.consistency.cache.cached": ("Cache",),
+    "quorate.consistency.cache.cache": ("Cache",),
     "quorate.consistency.cache.records": ("ComputationFailed",),
     "quorate.consistency.store.conflicts": ("ConflictEntry",),
     "quorate.consistency.store.levels": ("Bounded", "bounded"),
@@ -250,7 +250,7 @@ _HOMES = {
     "quorate.core.pagination": ("Page", "Pages"),
     "quorate.core.retry": ("Retry",),
     "quorate.core.tracing": ("carry", "correlation_id", "trace_headers", "traced"),
-    "quorate.hosts.model.timing": ("Goal", "within"),
+    "quorate.hosts.model.method_latency": ("Goal", "within"),
     "quorate.hosts.agents.api.agent": ("Agent",),
     "quorate.hosts.agents.directory.directory": ("Location",),
     "quorate.hosts.model.durable": ("TakenBack", "durable", "request_id"),

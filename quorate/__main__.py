@@ -32,9 +32,9 @@ def main() -> int:
 
 
 async def _demo(args: argparse.Namespace) -> int:
-    from quorate.chaos.demo import show
+    from quorate.chaos.demo import command
 
-    return await show.run(args)
+    return await command.run(args)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ from quorate.bench.cases import (
     idle,
     lag,
     langgraph,
+    leadership_transfer,
     levels,
     overload,
     paced,
@@ -33,12 +34,11 @@ from quorate.bench.cases import (
     staleness,
     throughput,
     topics,
-    transfer,
     waiting,
 )
 from quorate.bench.cases.base import Ask
 from quorate.bench.systems.base import System
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.systems.redis import Redis
 
 QUESTIONS: dict[str, Ask] = {
@@ -49,7 +49,7 @@ QUESTIONS: dict[str, Ask] = {
     "reads": throughput.reads,
     "idle": idle.ask,
     "failover": failover.ask,
-    "transfer": transfer.ask,
+    "transfer": leadership_transfer.ask,
     "restart": restart.ask,
     "catch_up": catch_up.ask,
     "levels": levels.ask,

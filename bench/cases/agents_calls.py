@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
-from quorate.bench.report.figures import median
+from quorate.bench.report.summary_stats import median
 
 CALLERS = 200
 

@@ -13,7 +13,7 @@ import time
 from typing import Any
 
 from quorate.bench.cases.base import Context
-from quorate.bench.report.figures import summary
+from quorate.bench.report.summary_stats import summary
 from quorate.bench.systems.agent_system import AgentSystem
 
 INTERVAL_S = 0.5

@@ -11,8 +11,8 @@ from quorate.bench.cases.agents_calls import recorder
 from quorate.bench.cases.agents_state import Case
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, together
-from quorate.bench.systems.agent_group import AgentGroup
 from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.quorate_agents import AgentGroup
 
 WRITE = "strong write"
 OPS = {WRITE: "put", "strong turn": "strong", "step": "steps", "step that writes": "writing_steps"}

@@ -19,7 +19,7 @@ from quorate.bench.paired import Figure
 from quorate.bench.plan import Plan
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import System
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.chaos.process.errors import ChildFailed
 
 SYNC_PROBE_S = 0.2

@@ -15,7 +15,7 @@ from typing import Any
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.base import Work
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 
 VALUE_BYTES = 50_000
 FILL_WITHIN_S = 1200.0

@@ -13,8 +13,8 @@ from quorate.bench.cases.base import Context
 from quorate.bench.cases.throughput import row, write_keys
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.base import Work
-from quorate.bench.systems.http_group import HttpGroup
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_http import HttpGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 
 IN_FLIGHT = (1, 8, 64)
 KEYS = 2_000

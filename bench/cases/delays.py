@@ -13,9 +13,9 @@ from quorate.bench.cases.base import Context
 from quorate.bench.cases.levels import MANY
 from quorate.bench.cases.probes import BY_NAME, closed, probe_group
 from quorate.bench.load.closed_loop import Load, summary_of
-from quorate.bench.report.figures import median
+from quorate.bench.report.summary_stats import median
 from quorate.bench.systems.delays import DelayedLinks
-from quorate.bench.systems.store_group import ProbeGroup
+from quorate.bench.systems.quorate_stores import ProbeGroup
 from quorate.chaos.live.cluster.links import OPEN, Condition
 
 

@@ -10,8 +10,8 @@ import asyncio
 import time
 
 from quorate.bench.cases.base import Context
-from quorate.bench.report.figures import summary
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.report.summary_stats import summary
+from quorate.bench.systems.quorate_kv import RaftGroup
 
 WITHIN_S = 15.0
 CATCH_UP_S = 30.0

@@ -20,8 +20,8 @@ import psutil
 from quorate.bench.cases.agents_calls import cpu_us
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
-from quorate.bench.report.figures import median, spread_percent
-from quorate.bench.systems.growth_group import GrowthGroup
+from quorate.bench.report.summary_stats import median, spread_percent
+from quorate.bench.systems.quorate_growth import GrowthGroup
 from quorate.bench.workers.growth import ASKED
 from quorate.bench.workers.usage import bytes_per_item
 

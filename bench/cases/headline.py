@@ -19,7 +19,7 @@ from quorate.bench.load.closed_loop import Load, summary_of, together
 from quorate.bench.plan import Plan
 from quorate.bench.report.lookup import OURS, divided
 from quorate.bench.systems.base import System, Work
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.systems.quorate_stores import StoreGroup
 
 WARMUP_S = 0.25
 AGENTS_PER_HOST = 200

@@ -12,8 +12,8 @@ import time
 from functools import partial
 
 from quorate.bench.cases.base import Context
-from quorate.bench.report.figures import summary
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.report.summary_stats import summary
+from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.process.child import COMMAND_S
 

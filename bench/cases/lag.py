@@ -14,7 +14,7 @@ from quorate.bench.cases.levels import KEYS, VALUE_BYTES
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.load.histogram import merged
 from quorate.bench.systems.processes import load_timeout_s
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.systems.quorate_stores import StoreGroup
 
 PROBE_EVERY = 20
 

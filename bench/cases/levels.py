@@ -14,9 +14,9 @@ from typing import NamedTuple
 from quorate.bench.cases.agents_calls import cpu_us, row
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, together
-from quorate.bench.report.figures import median
+from quorate.bench.report.summary_stats import median
 from quorate.bench.systems.processes import HOSTS, run_load
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.chaos.process.child import Child, kill_all, python_command
 
 KEYS = 10_000

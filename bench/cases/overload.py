@@ -13,7 +13,7 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.report.lookup import divided
 from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.systems.processes import load_timeout_s
-from quorate.bench.systems.store_group import ProbeGroup
+from quorate.bench.systems.quorate_stores import ProbeGroup
 from quorate.chaos.live.cluster.links import Condition
 
 IN_FLIGHT = {"kv.put": 256, "agent call": 16}

@@ -15,7 +15,7 @@ from quorate.bench.cases.levels import MANY
 from quorate.bench.cases.probes import CALLS, Call, at_all, closed, probe_group
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.load.histogram import merged
-from quorate.bench.systems.store_group import ProbeGroup
+from quorate.bench.systems.quorate_stores import ProbeGroup
 
 
 async def ask(context: Context) -> None:

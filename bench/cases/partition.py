@@ -14,7 +14,7 @@ from typing import Any
 from quorate.bench.cases.base import Context
 from quorate.bench.cases.probes import at_all, probe_group
 from quorate.bench.load.trials import Trial, together
-from quorate.bench.systems.store_group import ProbeGroup
+from quorate.bench.systems.quorate_stores import ProbeGroup
 from quorate.chaos.live.cluster.relay import RelayLinks
 
 CALLS_PER_S = 20.0

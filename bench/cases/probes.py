@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.processes import LOAD_GRACE_S
-from quorate.bench.systems.store_group import ProbeGroup
+from quorate.bench.systems.quorate_stores import ProbeGroup
 
 KEYS = 3_000
 VALUE_BYTES = 100

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from quorate.bench.cases.base import Context
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.chaos.process.errors import ChildFailed
 
 WRITER = 7

@@ -15,9 +15,9 @@ import time
 from pathlib import Path
 
 from quorate.bench.cases.base import Context
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.chaos.process.child import Child, python_command
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 WRITE_WITHIN_S = 600.0
 START_WITHIN_S = 300.0

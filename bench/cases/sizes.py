@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
-from quorate.bench.systems.growth_group import GrowthGroup
+from quorate.bench.systems.quorate_growth import GrowthGroup
 from quorate.core.machine.limits import VALUE_BYTES_MAX
 
 IN_FLIGHT = 64

@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 
 from quorate.bench.cases.base import Context
 from quorate.bench.cases.probes import probe_group
-from quorate.bench.load.ages import Ages, Read, WriteTimes, ages
-from quorate.bench.report.figures import median
+from quorate.bench.load.staleness import Ages, Read, WriteTimes, ages
+from quorate.bench.report.summary_stats import median
 from quorate.bench.systems.processes import LOAD_GRACE_S
-from quorate.bench.systems.store_group import ProbeGroup
+from quorate.bench.systems.quorate_stores import ProbeGroup
 
 READS_PER_S = 500.0
 """On each of the two reading hosts."""

@@ -13,8 +13,8 @@ from quorate.bench.cases.base import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.processes import HOSTS
+from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.bench.systems.redis import Redis
-from quorate.bench.systems.store_group import StoreGroup
 
 IN_FLIGHT = (1, 192)
 OURS = {

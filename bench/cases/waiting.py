@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 from quorate.bench.cases.base import Context
 from quorate.bench.cases.scaling import simulate
-from quorate.bench.systems.http_group import HttpGroup
+from quorate.bench.systems.quorate_http import HttpGroup
 from quorate.bench.workers.usage import cpu_s
 from quorate.chaos.process.child import Child, python_command
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.bench.load.histogram import Histogram, merged
-from quorate.bench.report.figures import median
+from quorate.bench.report.summary_stats import median
 
 ERROR_PAUSE_S = 0.005
 """The pause after a failed operation, which keeps rejections from becoming a busy loop."""

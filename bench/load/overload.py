@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.load.paced import paced
+from quorate.bench.load.open_loop import paced
 from quorate.core.errors import Overloaded
 
 

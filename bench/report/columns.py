@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 
 from quorate.bench.report.blocks import Column
-from quorate.bench.report.figures import spread_percent
 from quorate.bench.report.lookup import divided, metric
+from quorate.bench.report.summary_stats import spread_percent
 
 
 def number(value: float | None, digits: int = 0) -> str:

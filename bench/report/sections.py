@@ -27,7 +27,6 @@ from quorate.bench.report.columns import (
     small,
     whole,
 )
-from quorate.bench.report.figures import spread_percent
 from quorate.bench.report.headline import operations_blocks, scaling_tables, waiting_blocks
 from quorate.bench.report.lookup import (
     OURS,
@@ -38,6 +37,7 @@ from quorate.bench.report.lookup import (
     metric,
     relative_cost,
 )
+from quorate.bench.report.summary_stats import spread_percent
 
 Systems = dict[str, Any]
 """The description of each system in a run, by name."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from quorate.bench.systems.agent_group import AgentGroup
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import System
 from quorate.bench.systems.casty import Casty
@@ -12,7 +11,8 @@ from quorate.bench.systems.etcd import Etcd
 from quorate.bench.systems.etcd_python import EtcdPython
 from quorate.bench.systems.langgraph import KINDS as LANGGRAPH
 from quorate.bench.systems.pysyncobj import PySyncObj, PySyncObjUnbatched
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_agents import AgentGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.systems.ray import Ray
 from quorate.bench.systems.redis import Redis, RedisWait, RedisWaitAof
 

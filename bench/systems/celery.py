@@ -16,8 +16,8 @@ from typing import Any
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems import peer_python
 from quorate.bench.systems.base import Missing, System, Work
-from quorate.bench.systems.http_group import AdminGroup
 from quorate.bench.systems.processes import HOSTS
+from quorate.bench.systems.quorate_http import AdminGroup
 from quorate.bench.systems.redis import PRIMARY, Redis
 from quorate.core.version import VERSION
 

@@ -13,7 +13,7 @@ from quorate.bench.systems.base import Missing
 from quorate.chaos.live.cluster.links import ProxyLinks
 from quorate.chaos.live.toxiproxy.find import BINARY, ToxiproxyMissing, find_server
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 
 HOW_TO_GET_IT = f"no {BINARY} was found: `quorate chaos install-toxiproxy` builds it"
 

@@ -20,7 +20,7 @@ from quorate.bench.systems.base import LEADER_POLL_S, Missing, System, Work
 from quorate.bench.systems.peer_python import cache_folder
 from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.chaos.process.errors import ChildFailed
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 CLIENT = Path(__file__).parent.parent / "peers" / "etcd_load"
 BUILD_TIMEOUT_S = 600.0

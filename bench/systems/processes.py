@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
 from quorate.chaos.process.child import Child, kill_all, python_command
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 HOSTS = ("a", "b", "c")
 LOAD_GRACE_S = 30.0

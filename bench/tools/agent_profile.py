@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.bench.cases import agents_calls, agents_delivery, agents_state
-from quorate.bench.systems.agent_group import AgentGroup
+from quorate.bench.systems.quorate_agents import AgentGroup
 from quorate.bench.tools.profiler import report, running, sample, window
 
 CASES: dict[str, Any] = {

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.bench.plan import FULL
 from quorate.bench.systems.base import Work
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.tools.profiler import report, running, sample
 
 

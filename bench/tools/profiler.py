@@ -22,7 +22,7 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.plan import FULL
 from quorate.bench.report.blocks import Block, Heading, Prose, Table, as_markdown
 from quorate.bench.runner import data_home
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.workers.usage import cpu_s
 
 RATE_PER_S = 250

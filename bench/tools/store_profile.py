@@ -13,7 +13,7 @@ import asyncio
 from typing import Any
 
 from quorate.bench.cases.levels import KEYS, VALUE_BYTES
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.bench.tools.profiler import report, running, sample, window
 
 

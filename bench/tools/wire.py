@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.wire import Auth, Lane, Mesh, SharedSecret
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.core.wire.tls import dev_certificates
 
 MESSAGE = {"type": "x", "term": 7, "index": 123456, "prev": 7, "commit": 123, "data": b"x" * 150}

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 import quorate
+from quorate.bench.load.failover_calls import FAILURES_SHOWN_MAX
 from quorate.bench.load.steps import STEPS, whole_runs
-from quorate.bench.load.watch import FAILURES_SHOWN_MAX
 from quorate.bench.workers import agent_classes as classes
 from quorate.bench.workers.agent_commands import AgentCommands, Call
 from quorate.bench.workers.host import HostCommands

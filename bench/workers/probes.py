@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 
 import quorate
 from quorate.bench.load.closed_loop import call_each
-from quorate.bench.load.paced import paced, paced_in_a_row
+from quorate.bench.load.open_loop import paced, paced_in_a_row
 from quorate.bench.load.trials import trial
 from quorate.bench.workers.stores import CALL_TIMEOUT_S, OPEN_TIMEOUT_S, StoreCommands
 from quorate.chaos.process.worker import Command

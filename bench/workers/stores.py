@@ -19,7 +19,7 @@ import quorate
 from quorate.bench.load.bursts import bursts, cost_ns
 from quorate.bench.load.closed_loop import Load, answer_load
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.load.paced import paced
+from quorate.bench.load.open_loop import paced
 from quorate.bench.workers.host import HostCommands
 from quorate.chaos.process.worker import Command
 from quorate.core import codec

@@ -20,7 +20,7 @@ from typing import Any, Literal, Protocol
 import quorate
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import SharedLoop
-from quorate.consistency.store import handles
+from quorate.consistency.store import crdt_handles
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.invocation import Invocation
@@ -100,7 +100,7 @@ def is_ours(frame: FrameType) -> bool:
 
 
 def _methods() -> Iterator[tuple[type, str, Any]]:
-    crdts = [one for one in vars(handles).values() if _is_class_of(one, handles.__name__)]
+    crdts = [one for one in vars(crdt_handles).values() if _is_class_of(one, crdt_handles.__name__)]
     classes = (Agents, AgentState, *crdts, *(getattr(quorate, name) for name in HANDLES))
     for cls in dict.fromkeys(base for one in classes for base in one.__mro__):
         for name, method in vars(cls).items() if _is_class_of(cls, "quorate.") else ():

@@ -13,7 +13,7 @@ from itertools import cycle, islice
 from pathlib import Path
 from typing import Any, ClassVar
 
-from quorate.chaos.demo.agent_record import Record, acknowledged, check, guarantees
+from quorate.chaos.demo.agent_checker import Record, acknowledged, check, guarantees
 from quorate.chaos.demo.agent_workload import START_S, AgentWorkload
 from quorate.chaos.demo.view import Row, View
 from quorate.chaos.live.runner.scenario import Scenario

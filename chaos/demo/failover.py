@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.demo.view import Row, Snapshot, View
-from quorate.chaos.demo.write_record import Copy, Ledger, Verdict
+from quorate.chaos.demo.write_ledger import Copy, Ledger, Verdict
 from quorate.chaos.demo.write_workload import WriteWorkload
 from quorate.chaos.live.runner.scenario import Scenario
 

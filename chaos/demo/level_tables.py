@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quorate.chaos.demo.level_record import Record, find
+from quorate.chaos.demo.level_checker import Record, find
 from quorate.chaos.demo.view import Row
 
 Table = tuple[Row, list[Row]]

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, ClassVar
 
-from quorate.chaos.demo.level_record import Record, guarantees
+from quorate.chaos.demo.level_checker import Record, guarantees
 from quorate.chaos.demo.level_tables import tables
 from quorate.chaos.demo.level_workload import LevelWorkload
 from quorate.chaos.demo.view import View

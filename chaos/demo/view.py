@@ -1,4 +1,4 @@
-"""The demo's output as plain text. `live.py` extends it for terminals, if rich is installed."""
+"""The demo's output as plain text. `terminal_view.py` extends it if rich is installed."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ import time
 from collections import defaultdict
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.demo.write_record import COUNTER_MARK, Ranges
+from quorate.chaos.demo.write_ledger import COUNTER_MARK, Ranges
 from quorate.chaos.process.worker import emit
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.core.errors import QuorateError

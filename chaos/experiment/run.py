@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, cast
 
-from quorate.chaos.experiment.expect import evaluate, never_acknowledged
+from quorate.chaos.experiment.expectations import evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
-from quorate.chaos.experiment.timeline import Stage, Timeline
+from quorate.chaos.experiment.timeline_runner import Stage, Timeline
 from quorate.chaos.experiment.workload import workload_for
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
-from quorate.chaos.report.recorded import RunData, calls_of, faults_of
+from quorate.chaos.report.run_data import RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict, Word
 

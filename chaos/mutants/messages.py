@@ -15,7 +15,7 @@ from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents import components
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.messaging import calls
-from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
+from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.state import commit

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.agents import TELLERS, AgentsWorkload
-from quorate.chaos.workloads.fencing import with_highest_grant
-from quorate.chaos.workloads.turns import check_turns
+from quorate.chaos.workloads.counter_checker import check_turns
+from quorate.chaos.workloads.fencing_checker import with_highest_grant
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History, Operation

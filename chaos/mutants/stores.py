@@ -14,7 +14,6 @@ from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.replica import components
-from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.components import ReplicaComponents
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.freshness import Freshness
@@ -26,7 +25,8 @@ from quorate.consistency.replica.outgoing import UpdateSender
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
-from quorate.consistency.store.forward import StoreRpc
+from quorate.consistency.replica.tombstone_collector import Collector
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.hosts.datadir import folder
 from quorate.hosts.datadir.folder import STORES, StoreFolder

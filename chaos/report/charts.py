@@ -1,4 +1,4 @@
-"""Draws the throughput and latency charts from the numbers in `figures.py`."""
+"""Draws the throughput and latency charts from the numbers in `chart_data.py`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
+from quorate.chaos.report.chart_data import Latency, Throughput
 from quorate.chaos.report.faults import Fault
-from quorate.chaos.report.figures import Latency, Throughput
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, join, number, tag, whole
 

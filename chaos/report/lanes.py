@@ -13,7 +13,7 @@ from typing import Any, Literal, cast
 
 from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.grid import Grid
-from quorate.chaos.report.recorded import Call, RunData
+from quorate.chaos.report.run_data import Call, RunData
 from quorate.consistency.check.timeline import describe, timeline
 
 LANES_MAX = 32

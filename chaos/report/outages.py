@@ -21,7 +21,7 @@ from typing import Any, Literal
 
 from quorate.chaos.report import units
 from quorate.chaos.report.faults import Fault, film
-from quorate.chaos.report.recorded import Call, calls_of, faults_of
+from quorate.chaos.report.run_data import Call, calls_of, faults_of
 from quorate.consistency.check.history import History
 
 Kind = Literal["write", "read"]

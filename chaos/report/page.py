@@ -13,7 +13,7 @@ from quorate.chaos.report.grid import grid
 from quorate.chaos.report.lanes import examples
 from quorate.chaos.report.markup import Markup, join, raw, tag
 from quorate.chaos.report.parts import PATTERNS
-from quorate.chaos.report.recorded import RunData, read_folder
+from quorate.chaos.report.run_data import RunData, read_folder
 
 REPORT = "report.html"
 Scheme = Literal["", "light", "dark"]

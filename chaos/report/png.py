@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from quorate.chaos.report.page import Scheme, page
-from quorate.chaos.report.recorded import read_folder
+from quorate.chaos.report.run_data import read_folder
 from quorate.core.errors import ConfigError, Unavailable
 from quorate.hosts.settings.value_checks import checked_path
 

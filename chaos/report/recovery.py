@@ -11,9 +11,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from quorate.chaos.report.chart_data import level_names, level_of, spread
 from quorate.chaos.report.faults import Fault, sides, state_of
-from quorate.chaos.report.figures import level_names, level_of, spread
-from quorate.chaos.report.recorded import Call
+from quorate.chaos.report.run_data import Call
 
 RATE_BACK_PERCENT = 80
 """Throughput counts as recovered at this percentage of its level before the first fault."""

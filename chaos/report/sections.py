@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from quorate.chaos.report import charts, figures, filmstrip, recovery, strips, units, workers
+from quorate.chaos.report import chart_data, charts, filmstrip, recovery, strips, timelines, units
 from quorate.chaos.report import faults as fault_facts
 from quorate.chaos.report.canvas import style_of
 from quorate.chaos.report.grid import Grid, grid
@@ -18,7 +18,7 @@ from quorate.chaos.report.lanes import Counterexample, MarkedOperation, lanes, w
 from quorate.chaos.report.markup import Markup, join, tag
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
 from quorate.chaos.report.parts import figure, folded, legend, table
-from quorate.chaos.report.recorded import Call, RunData
+from quorate.chaos.report.run_data import Call, RunData
 
 BAND_WORDS = {
     "cut": "links cut",
@@ -54,7 +54,7 @@ def outage_section(record: RunData, services: Sequence[Service], cells: Grid) ->
 
 def pace_section(record: RunData, cells: Grid) -> Markup:
     load = _load(record)
-    pace = figures.pace(load, cells)
+    pace = chart_data.pace(load, cells)
     total = pace.total_per_s()
     calm = [f for f in total[: cells.of(_first_fault(record))] if f] or total
     last = cells.of(load[-1].start) if load else 0
@@ -101,8 +101,8 @@ def _bands(record: RunData) -> list[tuple[str, str]]:
 
 def latency_section(record: RunData, cells: Grid) -> Markup:
     load = _load(record)
-    found = figures.latency(load, cells)
-    whole = figures.latency(load, grid(0.0))
+    found = chart_data.latency(load, cells)
+    whole = chart_data.latency(load, grid(0.0))
     each = [
         f"{name} {units.seconds(s.p50)}, {units.seconds(s.p99)}, {units.seconds(s.most)}"
         for name, rows in whole.items()
@@ -124,7 +124,7 @@ def latency_section(record: RunData, cells: Grid) -> Markup:
 
 
 def who_section(record: RunData, cells: Grid) -> Markup:
-    rows = figures.availability(record.calls, cells)
+    rows = chart_data.availability(record.calls, cells)
     shares = {
         row: (sum(c.ok for c in line), sum(c.answered for c in line)) for row, line in rows.items()
     }
@@ -256,7 +256,7 @@ def workers_section(
         "workers",
         "Outcomes per client",
         caption,
-        lambda width: workers.lanes_chart(found, cells, record.faults, marked, width),
+        lambda width: timelines.lanes_chart(found, cells, record.faults, marked, width),
         legend=legend(
             [("op ok", "acknowledged"), ("op fail", "refused"), ("op unknown", "unknown")]
         ),
@@ -274,7 +274,7 @@ def workers_section(
         "window",
         "Individual calls",
         text,
-        lambda width: workers.window_chart(near, record.faults, marked, width),
+        lambda width: timelines.window_chart(near, record.faults, marked, width),
     )
     return join([overview, tag("div", detail, class_="screen")])
 
@@ -295,6 +295,6 @@ def example_section(example: Counterexample) -> Markup:
         "example",
         f"The counterexample{': ' + example.kind if example.kind else ''}",
         caption,
-        lambda width: workers.example_chart(example.marked, width),
+        lambda width: timelines.example_chart(example.marked, width),
         below=tag("div", folded("The same as text", drawing), class_="screen"),
     )

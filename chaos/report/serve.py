@@ -19,7 +19,7 @@ from quorate.chaos.live.runner.folder import running_lab
 from quorate.chaos.report import overview
 from quorate.chaos.report.page import REPORT, page
 from quorate.chaos.report.png import PNG
-from quorate.chaos.report.recorded import read_folder
+from quorate.chaos.report.run_data import read_folder
 from quorate.core.errors import ConfigError
 
 ADDRESS = "127.0.0.1"

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
+from quorate.chaos.report.chart_data import Cell, Row
 from quorate.chaos.report.faults import Fault, Pair, sorted_links, state_of
-from quorate.chaos.report.figures import Cell, Row
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, clip, join, tag
 from quorate.chaos.report.outages import LISTED_OUTAGES_MAX, Service

@@ -10,13 +10,13 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
-from quorate.chaos.report import figures, recovery, units
+from quorate.chaos.report import chart_data, recovery, units
 from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.lanes import objects, verdicts_of
 from quorate.chaos.report.markup import Markup, clip, join, tag
 from quorate.chaos.report.outages import Service
 from quorate.chaos.report.parts import WORDS, chip, folded, sign, table
-from quorate.chaos.report.recorded import RunData
+from quorate.chaos.report.run_data import RunData
 from quorate.consistency.check.names import MODELS
 
 FAULT_ROWS_MAX = 80
@@ -161,7 +161,7 @@ def banner(record: RunData) -> Markup:
 def tiles(record: RunData) -> Markup:
     ok = [call for call in record.calls if call.outcome == "ok"]
     unknown = sum(call.outcome not in ("ok", "fail") for call in record.calls)
-    spread = figures.spread(call.took_s or 0.0 for call in ok)
+    spread = chart_data.spread(call.took_s or 0.0 for call in ok)
     per_s = len(record.calls) / record.end_s if record.end_s else 0.0
     shown = [
         ("operations", units.count(len(record.calls)), f"{units.short(per_s)} per second"),

@@ -13,7 +13,7 @@ from quorate.core.errors import Unavailable
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
 from quorate.core.tasks import shield
-from quorate.hosts.backup.copies import Copies, Copy, OpenStores
+from quorate.hosts.backup.database_copies import Copies, Copy, OpenStores
 from quorate.hosts.backup.restore import NO_LOOP
 from quorate.hosts.datadir.folder import DataFolder
 

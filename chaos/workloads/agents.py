@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.live.cluster.client import here
-from quorate.chaos.workloads.fencing import check_fencing
-from quorate.chaos.workloads.outcomes import failed_but_applied
-from quorate.chaos.workloads.turns import check_turns
+from quorate.chaos.workloads.counter_checker import check_turns
+from quorate.chaos.workloads.fencing_checker import check_fencing
+from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated

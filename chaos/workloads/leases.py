@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.workloads.locks import hold
-from quorate.chaos.workloads.outcomes import failed_but_applied
+from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History, Operation

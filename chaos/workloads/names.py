@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.workloads.fencing import with_highest_grant
-from quorate.chaos.workloads.outcomes import failed_but_applied
+from quorate.chaos.workloads.fencing_checker import with_highest_grant
+from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload, part
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History, Operation

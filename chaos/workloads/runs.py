@@ -24,7 +24,7 @@ from quorate.chaos.workloads.agent_ledger import (
     read_books,
     start_missing,
 )
-from quorate.chaos.workloads.outcomes import failed_but_applied
+from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated

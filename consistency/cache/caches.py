@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.dependencies import AskOwners
 from quorate.consistency.cache.options import CacheOptions, make_options
 from quorate.core.errors import ConfigError, LimitExceeded, Stopped

@@ -16,8 +16,8 @@ from quorate.consistency.check import (
     staleness,
 )
 from quorate.consistency.check.history import History, Operation
-from quorate.consistency.check.kv import KeyValue
-from quorate.consistency.check.register import Register
+from quorate.consistency.check.kv_model import KeyValue
+from quorate.consistency.check.register_model import Register
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from quorate.consistency.merkle import messages
-from quorate.consistency.merkle.descend import RootsStep
 from quorate.consistency.merkle.hashing import TreeHasher
 from quorate.consistency.merkle.initiator import ExchangeConfig, ExchangeInitiator, Pacer, Report
 from quorate.consistency.merkle.ports import Message, Replica, Send
 from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.steps import Round
 from quorate.consistency.merkle.tree import PAGES
+from quorate.consistency.merkle.tree_descent import RootsStep
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import UsageError
 

@@ -11,7 +11,6 @@ from typing import Any
 
 from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.clock_agreement import ClockAgreement
-from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.conflict_feed import ConflictFeed
 from quorate.consistency.replica.definitions import (
     ReplicaConfig,
@@ -34,6 +33,7 @@ from quorate.consistency.replica.recovery import Recovery
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector
+from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.versions.hlc import HybridClock
 from quorate.core.clock import Clock, Scheduler, Timer

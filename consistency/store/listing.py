@@ -10,8 +10,8 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 
-from quorate.consistency.store.forward import KEYS, StoreRpc
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.rpc import KEYS, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import Unavailable, UsageError
 

@@ -13,13 +13,13 @@ from functools import partial
 from typing import NamedTuple
 
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.forward import StoreRpc
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
-from quorate.consistency.store.members import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.session import Session
+from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.views import View, seen_of, strong_view
 from quorate.consistency.store.writes import CUT_OFF

@@ -1,7 +1,7 @@
 """Sessions, which track what a client has written and read so that it never sees older data.
 
 A session holds no connection or lease. It is a causal history that only grows, unless its updates
-are permanently lost (`members.py`). `reads.py` decides whether a host is up to date for it.
+are permanently lost (`session_repair.py`). `reads.py` decides whether a host is up to date for it.
 """
 
 from __future__ import annotations

@@ -14,10 +14,10 @@ from quorate.consistency.events.port import LogPort
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
+from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among, Keyspace, check_key
 from quorate.consistency.store.levels import StartFrom, UpdateLevel, starts_from_newest
 from quorate.consistency.store.listing import Listing
-from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.options import (
     Defaults,
     ReadOptions,
@@ -29,7 +29,7 @@ from quorate.consistency.store.options import (
 from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
-from quorate.consistency.store.typed_keys import TypedKeys
+from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.views import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed

@@ -15,10 +15,8 @@ from quorate.consistency.replica.definitions import (
     StoreDef,
     check_store_name,
 )
-from quorate.consistency.store import forward as wire
-from quorate.consistency.store import levels
+from quorate.consistency.store import levels, rpc
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.forward import StoreRpc, past_of, wanted_of
 from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, check_key
 from quorate.consistency.store.levels import ReadLevel
@@ -27,6 +25,7 @@ from quorate.consistency.store.merge_functions import check_merge, semantic_merg
 from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.request_ids import RequestIds
+from quorate.consistency.store.rpc import StoreRpc, past_of, wanted_of
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store, StoreComponents
 from quorate.consistency.store.typed_store import TypedStore
@@ -250,19 +249,19 @@ class HostStores:
         Raises `QuorateError`, or an error such as `TypeError` for malformed arguments.
         """
         await self._placed()
-        if method != wire.WRITE:
+        if method != rpc.WRITE:
             await self._await_definition(check_store_name(args[0]))
         parts = self._asked_for(args[0])
-        if method == wire.KEYS:
+        if method == rpc.KEYS:
             _, prefix, after, limit = args
             await parts.listing.ready(str(prefix))
             return parts.listing.for_peer(str(prefix), str(after), min(int(limit), 10_000))
         key = check_key(args[1])
-        if method in (wire.FETCH, wire.VERSION) and not parts.core.is_home(key):
+        if method in (rpc.FETCH, rpc.VERSION) and not parts.core.is_home(key):
             raise NotCommitted(f"host {self.plane.host_id!r} does not own key {key!r}")
-        if method == wire.VERSION:
+        if method == rpc.VERSION:
             return list(version_of(self.plane.replica.read(parts.core.name, key)))
-        if method == wire.FETCH:
+        if method == rpc.FETCH:
             if len(args) > 2:  # a host of the first release asks without a past
                 flat, strong, stamp, wait_ms = args[2:]
                 past = past_of(flat, strong, stamp)
@@ -275,7 +274,7 @@ class HostStores:
                     f"host {self.plane.host_id!r} has not written {key!r} to disk yet"
                 )
             return self.plane.replica.export_or_cut(parts.core.name, key)
-        if method == wire.READ:
+        if method == rpc.READ:
             return await self._read(parts, key, args[2:])
         return await self._write(parts, key, args[2:])
 

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.store.forward import NO_PAST, StoreRpc
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
+from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.views import NOTHING, REGISTER, View
 from quorate.consistency.strong_plane import StrongRecord, StrongWrite
 from quorate.core import codec

@@ -16,7 +16,7 @@ from typing import Final
 
 from quorate.consistency.replica.states import KeyState, RegisterState, joined
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.members import heads_of
+from quorate.consistency.store.session_repair import heads_of
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands, results
 from quorate.core.machine.limits import TOMBSTONES_MAX

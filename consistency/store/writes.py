@@ -18,12 +18,12 @@ from typing import Any, Final
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.forward import StoreRpc, unpacked
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.options import refuse_local_options
 from quorate.consistency.store.receipts import Receipt, Version, new_past, new_receipt, new_version
 from quorate.consistency.store.request_ids import RequestIds, made_before
+from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of

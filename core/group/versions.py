@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from quorate.core import codec
 from quorate.core.clock import Clock
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine

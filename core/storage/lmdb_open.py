@@ -14,6 +14,7 @@ from pathlib import Path
 import lmdb
 
 from quorate.core.errors import UsageError, WrongDataFolder
+from quorate.core.storage.checksums import seal, seed_of, unseal
 from quorate.core.storage.committer import sync_meta_page
 from quorate.core.storage.engine import Writer
 from quorate.core.storage.file_errors import KEEP_FOLDER, damaged, file_error
@@ -32,7 +33,6 @@ from quorate.core.storage.folder import (
 from quorate.core.storage.lmdb_errors import explain_use
 from quorate.core.storage.lmdb_writer import Table
 from quorate.core.storage.permissions import FILE_MODE
-from quorate.core.storage.records import seal, seed_of, unseal
 from quorate.core.storage.redo_records import RedoCheckpoint
 from quorate.core.version import COMMAND_VERSION, VERSION
 

@@ -12,12 +12,12 @@ from zlib import crc32
 import lmdb
 
 from quorate.core.errors import CorruptStorage, StorageFailed, StorageFull
+from quorate.core.storage.checksums import unseal
 from quorate.core.storage.engine import Record, no_table
 from quorate.core.storage.file_errors import damaged
 from quorate.core.storage.folder import DATA_FILE
 from quorate.core.storage.lmdb_errors import explain_use
 from quorate.core.storage.lmdb_writer import Table
-from quorate.core.storage.records import unseal
 
 
 class LmdbReader:

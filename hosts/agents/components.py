@@ -51,7 +51,7 @@ from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import AgentContext
-from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.outbox import JobOutbox
 from quorate.hosts.topics.topics import Topics
 

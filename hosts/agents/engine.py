@@ -23,7 +23,7 @@ from quorate.hosts.model.log_context import label_log_records
 if TYPE_CHECKING:
     from quorate.core.errors import QuorateError
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.queues.jobs import Jobs
+    from quorate.hosts.queues.job_service import Jobs
     from quorate.hosts.topics.topics import Topics
 
 MESSAGES: Final = frozenset(("agents", "agents.load", "agents.probe"))

@@ -31,7 +31,7 @@ from quorate.core.machine.store import META, TABLES
 from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX, piece
 from quorate.hosts.backup import handler
 from quorate.hosts.backup.atomic_save import save
-from quorate.hosts.backup.copies import Copy
+from quorate.hosts.backup.database_copies import Copy
 from quorate.hosts.backup.format import PREAMBLE, FrameWriter
 from quorate.hosts.backup.info import BackupInfo
 

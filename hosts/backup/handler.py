@@ -36,7 +36,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
-from quorate.hosts.backup.copies import Copies, Copy
+from quorate.hosts.backup.database_copies import Copies, Copy
 from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
 

@@ -21,7 +21,7 @@ from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
-from quorate.hosts.agents.messaging.guaranteed import (
+from quorate.hosts.agents.messaging.guaranteed_tells import (
     SENT,
     UNDELIVERED_FIRST_S,
     UNDELIVERED_MAX_S,

@@ -22,7 +22,7 @@ from quorate.core.errors import QuorateError
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.hosts.agents.engine import AgentEngine
-    from quorate.hosts.queues.jobs import Jobs
+    from quorate.hosts.queues.job_service import Jobs
     from quorate.hosts.stores.stores import Stores
 
 HISTORY: Final = "health.history"

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from quorate.core.group.group import Group
 from quorate.hosts.health.client_registry import ClientRegistry, Row
-from quorate.hosts.queues.jobs import CHECK_QUEUES, STATISTICS_QUEUES_MAX, Jobs
+from quorate.hosts.queues.job_service import CHECK_QUEUES, STATISTICS_QUEUES_MAX, Jobs
 
 UNSERVED_AFTER_S: Final = 10.0
 """A queue is not reported until its oldest ready job is this old, so that workers can start."""

@@ -27,8 +27,8 @@ from quorate.hosts.model.former_names import (
 )
 from quorate.hosts.model.generators import in_pieces
 from quorate.hosts.model.hooks import OPTIONS, SHARED, AgentHooks
+from quorate.hosts.model.method_latency import Timing
 from quorate.hosts.model.signatures import Signature, signature_of
-from quorate.hosts.model.timing import Timing
 from quorate.hosts.model.topic_messages import handled_by, handler_signature
 
 ANY: Final = "*"

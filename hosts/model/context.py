@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
-from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.store.stores import HostStores
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.group.group import Group

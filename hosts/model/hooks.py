@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Literal, TypeVar
 
 from quorate.core.errors import UsageError
 from quorate.core.retry import Retry
-from quorate.hosts.model.timing import Goal
+from quorate.hosts.model.method_latency import Goal
 
 F = TypeVar("F", bound=Callable[..., Any])
 SHARED = "__quorate_shared__"

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.model.timing import Timing
+from quorate.hosts.model.method_latency import Timing
 
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import Stopped
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.hosts.partition.reconciliation import (
     OVERWRITTEN,
     ChangedKeys,

@@ -25,7 +25,7 @@ from quorate.hosts.model.call_user_code import abandoned_threads, call_function
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.remote_errors import class_name
-from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef

@@ -29,7 +29,7 @@ from quorate.hosts.queues.writes import read_job, size_of_job
 
 if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.queues.jobs import Jobs
+    from quorate.hosts.queues.job_service import Jobs
 
 T = TypeVar("T")
 PAGE_ROWS: Final = 16

@@ -26,7 +26,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
@@ -37,7 +37,7 @@ from quorate.hosts.queues.retries import with_retries
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
     from quorate.hosts.model.turn import Turn
-    from quorate.hosts.queues.jobs import Jobs
+    from quorate.hosts.queues.job_service import Jobs
 
 T = TypeVar("T")
 TAKE_TTL_S: Final = 30.0

@@ -18,7 +18,7 @@ from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.wire.links import LinksFactory
 from quorate.core.wire.mesh import Mesh
 from quorate.hosts.agents.placement.load import SystemProbe
-from quorate.hosts.backup.copies import Copies, OpenStores
+from quorate.hosts.backup.database_copies import Copies, OpenStores
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.model.context import Probe
 from quorate.hosts.stalls.suspend_detector import SuspendDetector

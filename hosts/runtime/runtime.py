@@ -14,6 +14,7 @@ from typing import Any, cast
 from quorate.consistency.cache.caches import Caches
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.errors import InvariantBroken, QuorateError, UsageError
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.claims import Claims
 from quorate.core.group.divergence import DIGEST, DigestExchange
 from quorate.core.group.group import Group
@@ -25,7 +26,6 @@ from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.registry import Registry
 from quorate.core.group.request_id_expiry import RequestIdExpiry
 from quorate.core.group.rpc import URGENT
-from quorate.core.group.signal import AppliedSignal
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.time_keeper import TimeKeeper
 from quorate.core.machine.write_batch import EVENT_FIELDS, TOPICS
@@ -60,7 +60,7 @@ from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
-from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
 from quorate.hosts.runtime.wiring import (

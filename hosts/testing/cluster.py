@@ -15,7 +15,7 @@ from typing import Any, Self, Unpack
 
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import ConfigError, Timeout, UsageError
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.host import Host, drain_workers
 from quorate.hosts.settings.keywords import HostSettings
 from quorate.hosts.settings.value_checks import checked_path

@@ -14,8 +14,8 @@ from itertools import islice
 from typing import Final, Protocol
 
 from quorate.core.errors import Compacted, QuorateError
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_isolation import CrashIsolation
-from quorate.core.group.signal import AppliedSignal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
 from quorate.hosts.queues.handler_runner import CLEAN_UP_S, GRACE_S

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.durable_message import retry_fields

@@ -12,7 +12,7 @@ from typing import Any
 from quorate.core import tracing
 from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
 from quorate.hosts.topics.attempts import Failure
 from quorate.hosts.topics.consumers import Consumers

@@ -14,15 +14,15 @@ from typing import Any, Final
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
 from quorate.consistency.store.keyspace import UpdateRequest
-from quorate.consistency.store.members import check_session, needs_check
 from quorate.consistency.store.receipts import Receipt, Version, new_receipt, new_version
+from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.machine import results
 from quorate.core.tuples import maker
 from quorate.hosts.model.batching import Batcher, BatchLimits

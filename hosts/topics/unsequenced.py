@@ -18,7 +18,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step, Work
 from quorate.hosts.topics.message_index import Logs

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.core.errors import Compacted, Unavailable, UsageError
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork

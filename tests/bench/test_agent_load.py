@@ -13,7 +13,7 @@ import pytest
 from quorate.bench.__main__ import _questions  # pyright: ignore[reportPrivateUsage]
 from quorate.bench.cases import TOGETHER, about_agents
 from quorate.bench.cases.agents_calls import CASES, names_of
-from quorate.bench.load.watch import AgentProber
+from quorate.bench.load.failover_calls import AgentProber
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
 from quorate.bench.systems.peer_python import Peer, interpreter, locate

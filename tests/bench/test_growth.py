@@ -14,9 +14,9 @@ import pytest
 from quorate.bench.cases import clients, growth, sizes
 from quorate.bench.cases.base import Context
 from quorate.bench.plan import FULL, QUICK, Plan
-from quorate.bench.systems.growth_group import GrowthGroup
-from quorate.bench.systems.http_group import HttpGroup
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_growth import GrowthGroup
+from quorate.bench.systems.quorate_http import HttpGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.workers.growth import item
 from quorate.bench.workers.usage import MB
 from tests.bench.support import lines_of

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.bench.load.histogram import Histogram, bucket_of, merged, value_of
-from quorate.bench.report.figures import median, spread_percent, summary
+from quorate.bench.report.summary_stats import median, spread_percent, summary
 from quorate.core.histogram import percentile
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]

@@ -12,7 +12,7 @@ import pytest
 from quorate.bench.cases.base import Context
 from quorate.bench.plan import QUICK
 from quorate.bench.systems.base import Missing, System
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.systems.redis import Redis
 from quorate.chaos.process.errors import ChildFailed
 

@@ -14,8 +14,8 @@ import pytest
 import quorate
 from quorate.bench import results_file
 from quorate.bench.cases.overload import IN_FLIGHT, relative_to
+from quorate.bench.load.open_loop import IN_FLIGHT_MAX_OPS
 from quorate.bench.load.overload import offer
-from quorate.bench.load.paced import IN_FLIGHT_MAX_OPS
 from quorate.bench.plan import QUICK
 from quorate.bench.plots import load_plots, style
 from quorate.bench.report.blocks import as_markdown

@@ -12,9 +12,9 @@ from quorate.bench.cases import delays, disk_and_network, paced, partition, stal
 from quorate.bench.cases.disk_and_network import Bytes
 from quorate.bench.cases.levels import CASES
 from quorate.bench.cases.probes import CALLS
-from quorate.bench.load.ages import Read, WriteTimes, ages
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
+from quorate.bench.load.staleness import Read, WriteTimes, ages
 from quorate.bench.load.trials import Trial
 from quorate.bench.plan import QUICK
 from quorate.bench.runner import run

@@ -13,7 +13,7 @@ from tests.live import other_systems
 other_systems.imitate_macos()
 
 import quorate  # noqa: E402
-from quorate.core.wire.ports import free_addresses  # noqa: E402
+from quorate.core.wire.port_allocator import free_addresses  # noqa: E402
 
 WAIT_S = 120
 RETRY = quorate.Retry(100, delay_max=1)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.cli.main import main
 
 START_S = 300.0

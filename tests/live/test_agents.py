@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.demo.agent_record import check
+from quorate.chaos.demo.agent_checker import check
 from quorate.chaos.demo.agents import percentile, spread
 from quorate.consistency.check.history import Operation
 from tests.live.stale_agents import StaleAgentScenario, check_heard

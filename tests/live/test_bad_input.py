@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.processes import (
     SECRET,
     HostProcess,

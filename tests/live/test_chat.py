@@ -14,7 +14,7 @@ import pytest
 
 import quorate
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.browser import chromium, window
 from tests.hosts.agents.runs.hosts import standing
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, running, wait_for

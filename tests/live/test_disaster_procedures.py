@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 import quorate
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.backup import bootstrap_entry
 from tests.hosts.backup.features import Features, eventually
 from tests.scenarios import FAST, run_real

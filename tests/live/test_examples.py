@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
 from tests.tidy.source import ROOT
 

@@ -20,7 +20,7 @@ import pytest
 
 from quorate import Host, WrongDataFolder
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 pytestmark = pytest.mark.processes
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from quorate.chaos.demo.failover import FailoverScenario
-from quorate.chaos.demo.write_record import COUNTER_MARK
+from quorate.chaos.demo.write_ledger import COUNTER_MARK
 from quorate.chaos.demo.write_workload import key_of, value_of
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.paths import path

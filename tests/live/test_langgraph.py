@@ -12,7 +12,7 @@ from langgraph.types import Command
 
 import quorate
 import quorate.sync
-from quorate.hosts.adapters.langgraph import keys, pending_writes
+from quorate.hosts.adapters.langgraph import kv_port, pending_writes
 from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
 
@@ -109,11 +109,11 @@ def test_an_interrupted_graph_resumes_after_the_leader_is_killed(three_hosts):
 
 
 def test_a_store_that_refuses_other_threads_is_caught(tmp_path, monkeypatch):
-    block = keys.KvPort.block
+    block = kv_port.KvPort.block
 
     def block_without_a_loop(self, work):
         return block(Mock(_cluster=Mock(loop=None)), work)
 
-    monkeypatch.setattr(keys.KvPort, "block", block_without_a_loop)
+    monkeypatch.setattr(kv_port.KvPort, "block", block_without_a_loop)
     with pytest.raises(quorate.UsageError, match="a blocking call cannot"):
         test_a_plain_node_uses_a_store_that_was_made_without_a_loop(None, tmp_path, "host")

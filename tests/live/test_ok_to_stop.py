@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.tidy.source import ROOT
 

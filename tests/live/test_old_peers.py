@@ -11,7 +11,7 @@ import quorate
 from quorate.chaos.process.environment import child_environment
 from quorate.core import old_releases
 from quorate.core.old_releases import Unsupported
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.client.cluster_support import PATIENT, hosts, scenario, until
 from tests.live import release_peer
 from tests.live.releases import COMMAND_VERSIONS, source_tree
@@ -186,8 +186,8 @@ async def test_an_old_member_refuses_an_unknown_request_as_unsupported(trees, tm
 @pytest.mark.parametrize(
     ("name", "path"),
     [
-        ("NO_METHOD", "consistency/store/forward.py"),
-        ("MALFORMED", "consistency/store/forward.py"),
+        ("NO_METHOD", "consistency/store/rpc.py"),
+        ("MALFORMED", "consistency/store/rpc.py"),
         ("NO_CALL", "hosts/client/jobs.py"),
         ("NO_QUEUE_OPTION", "hosts/queues/checks.py"),
         ("NO_READ", "hosts/client/transport.py"),

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.cli.client import AdminClient, Problem
 from tests.live.processes import (
     SECRET,

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.core.version import COMMAND_VERSION
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live import rollback_host
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.tidy.source import ROOT

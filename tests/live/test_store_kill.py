@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 pytestmark = pytest.mark.processes
 

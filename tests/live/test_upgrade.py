@@ -21,7 +21,7 @@ from quorate import Host, NotCommitted, traced
 from quorate.chaos.demo.failover import FailoverScenario
 from quorate.chaos.process.environment import child_environment
 from quorate.chaos.process.errors import ChildFailed
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.tracing.witness import HEADERS
 from tests.live.released_worker import RATE, WRITERS
 from tests.live.releases import run_python, source_tree

@@ -18,7 +18,7 @@ import pytest
 import quorate
 from quorate.chaos.process.environment import child_environment
 from quorate.core.version import COMMAND_VERSION
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live import upgrade_load
 from tests.live.processes import quorate as command
 from tests.live.releases import COMMAND_VERSIONS, source_tree

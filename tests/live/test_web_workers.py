@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.examples_support import EXAMPLES, asked, running, wait_for
 
 pytestmark = pytest.mark.processes

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from quorate.core.wire import Mesh, SharedSecret, WireLimits
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 pytestmark = pytest.mark.processes
 

@@ -13,7 +13,7 @@ import quorate
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.queues.fetcher import JobFetcher
-from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.job_service import Jobs
 from tests.hosts.client.cluster_support import (
     PATIENT,
     Line,

@@ -39,7 +39,7 @@ LEVELS: tuple[Level, ...] = (
             "consistency/store/test_api.py::test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
             "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",
-            "chaos/demo/test_level_record.py::test_each_broken_promise_is_found",
+            "chaos/demo/test_level_checker.py::test_each_broken_promise_is_found",
         ),
     ),
     Level(
@@ -80,7 +80,7 @@ LEVELS: tuple[Level, ...] = (
         "Works; updates from both sides are merged",
         "`local`, `session` or `bounded`: the merged value; the same updates give the same bytes",
         (
-            "consistency/store/test_handles.py::test_counters_and_flags_converge",
+            "consistency/store/test_crdt_handles.py::test_counters_and_flags_converge",
             "consistency/crdt/test_laws.py::test_every_crdt_type_satisfies_the_merge_laws",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
             "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",

@@ -18,7 +18,7 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import build
 from quorate.hosts.cli.settings import gather

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.readme.pages import WALKTHROUGHS, blocks
 
 pytestmark = pytest.mark.processes

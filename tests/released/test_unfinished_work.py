@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 import quorate.ai
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.released.support import unpack
 from tests.scenarios import run_real
 

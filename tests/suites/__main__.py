@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from importlib import metadata
 from pathlib import Path
 
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 from tests.live.three_hosts import ThreeHosts
 
 HERE = Path(__file__).resolve().parent

@@ -175,7 +175,7 @@ SHELLS: dict[str, str] = {
                 "reads",
                 "rpc",
                 "cancel_scope",
-                "signal",
+                "applied_signal",
             ),
             *(
                 "large_values",
@@ -206,7 +206,7 @@ SHELLS: dict[str, str] = {
     **{
         f"core/wire/{name}.py": _SOCKETS
         for name in (
-            *("accept", "certificates", "outbound", "link", "mesh", "ports", "inbound"),
+            *("accept", "certificates", "outbound", "link", "mesh", "port_allocator", "inbound"),
             *("mesh_state", "tls"),
         )
     },
@@ -232,7 +232,7 @@ DECIDERS: tuple[str, ...] = (
     *(f"hosts/api/{name}.py" for name in ("fields", "operation", "pages", "schemas", "table")),
     *(f"hosts/cli/{name}.py" for name in ("parser", "paths")),
     *(f"hosts/api/formatting/{name}.py" for name in ("tables", "store_tables")),
-    *(f"chaos/demo/{name}.py" for name in ("write_record", "level_record", "agent_record")),
+    *(f"chaos/demo/{name}.py" for name in ("write_ledger", "level_checker", "agent_checker")),
     "chaos/process/lines.py",
     "hosts/health/diagnosis.py",
     "hosts/settings/config.py",
@@ -242,13 +242,13 @@ DECIDERS: tuple[str, ...] = (
     *(f"hosts/agents/reminders/{name}.py" for name in ("due_times", "retries", "due_queue")),
     *(
         f"hosts/agents/placement/{name}.py"
-        for name in ("selection", "counts", "requirements", "rebalance", "host_views")
+        for name in ("selection", "counts", "requirements", "rebalance_plan", "host_views")
     ),
     *(
         f"hosts/agents/state/{name}.py"
         for name in (
             *("apply", "buffer", "keys", "local_commit", "markers", "memory"),
-            *("options", "position", "progress", "receipts", "reports"),
+            *("options", "marker_scan", "progress", "receipts", "reports"),
         )
     ),
 )

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.events.log import EventLog
-from quorate.consistency.store import handles
+from quorate.consistency.store import crdt_handles
 from quorate.consistency.store.store import Store
 from quorate.core.group.elections import Election, Leadership
 from quorate.core.group.kv import KV
@@ -27,8 +27,8 @@ PARTS: tuple[type, ...] = (
     *(Store, EventLog, Cache),
     *(
         one
-        for one in vars(handles).values()
-        if inspect.isclass(one) and one.__module__ == handles.__name__
+        for one in vars(crdt_handles).values()
+        if inspect.isclass(one) and one.__module__ == crdt_handles.__name__
     ),
 )
 READS = frozenset(

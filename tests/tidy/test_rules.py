@@ -33,7 +33,7 @@ MUTANTS: list[tuple[Rule, str, str]] = [
     (rules.purity, "consistency/clock.py", "from random import choice"),
     (rules.purity, "chaos/virtual/world.py", "import time"),
     (rules.homes, "core/raft/journal.py", "import lmdb"),
-    (rules.homes, "core/storage/records.py", "from cbor2 import loads"),
+    (rules.homes, "core/storage/checksums.py", "from cbor2 import loads"),
     (rules.homes, "hosts/host.py", "import aiohttp"),
     (rules.homes, "hosts/host.py", "from pysyncobj import SyncObj"),
     (rules.homes, "core/group/group.py", "import prometheus_client"),

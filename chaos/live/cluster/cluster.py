@@ -21,7 +21,7 @@ from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.child import COMMAND_S, Child, python_command
 from quorate.chaos.process.errors import ChildFailed, LabError
 from quorate.core.tasks import shield
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 
 OnEvent = Callable[[str, dict[str, Any]], None]
 Network = Literal["toxiproxy", "relay", "direct"]

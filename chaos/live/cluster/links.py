@@ -17,7 +17,7 @@ from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, Toxip
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
 from quorate.core.tasks import shield
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 
 Pair = tuple[str, str]
 """(sender, receiver). The sender opens the connection."""

@@ -12,7 +12,7 @@ from quorate.chaos.live.runner.folder import RunFolder
 from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.report.outages import measure
 from quorate.chaos.report.page import REPORT, save_page
-from quorate.chaos.report.recorded import read_folder
+from quorate.chaos.report.run_data import read_folder
 from quorate.core.version import VERSION
 
 PACKAGES = ("pysyncobj", "lmdb", "cbor2", "uvloop")

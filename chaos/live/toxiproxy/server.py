@@ -19,7 +19,7 @@ from quorate.chaos.live.toxiproxy.api import Proxy, ToxiproxyApi, ToxiproxyError
 from quorate.chaos.live.toxiproxy.find import BINARY, NAMED, OLDEST, find_server, too_old
 from quorate.chaos.live.toxiproxy.install import require_server
 from quorate.chaos.process.child import die_with_parent
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 
 START_S = 60.0
 END_S = 2.0

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from quorate.chaos.virtual.agents.record import ActivationStart, FencedOp, Record, TurnRow
+from quorate.chaos.virtual.agents.history import ActivationStart, FencedOp, Record, TurnRow
 from quorate.chaos.virtual.agents.register import OutsideRegister
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.hosts.agents.api.agent import Agent

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
+from quorate.chaos.virtual.agents.clients import STOP_REASON
+from quorate.chaos.virtual.agents.history import AgentCall, Record, TurnRow
 from quorate.chaos.virtual.agents.observers import IncarnationRow, Observer
-from quorate.chaos.virtual.agents.programs import STOP_REASON
-from quorate.chaos.virtual.agents.record import AgentCall, Record, TurnRow
 
 
 def evaluate(record: Record, witness: Observer) -> list[str]:

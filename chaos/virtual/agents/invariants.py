@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.chaos.virtual.agents.clients import Clients, agents_of, serves
 from quorate.chaos.virtual.agents.internals import in_memory, lease_of
-from quorate.chaos.virtual.agents.programs import Clients, agents_of, serves
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.hosts.model import envelope as wire

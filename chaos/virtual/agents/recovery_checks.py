@@ -9,10 +9,10 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+from quorate.chaos.virtual.agents.clients import Clients, agents_of, serves
+from quorate.chaos.virtual.agents.history import AgentCall, Record
 from quorate.chaos.virtual.agents.internals import in_memory, lease_of
 from quorate.chaos.virtual.agents.observers import Observer
-from quorate.chaos.virtual.agents.programs import Clients, agents_of, serves
-from quorate.chaos.virtual.agents.record import AgentCall, Record
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.hosts.model.lifecycle import Status

@@ -10,7 +10,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from quorate.chaos.virtual.agents.record import Effect, Record, TurnRow
+from quorate.chaos.virtual.agents.history import Effect, Record, TurnRow
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 
 HOP_S = (0.0005, 0.004)

@@ -9,12 +9,12 @@ from typing import Any
 
 from quorate.chaos.virtual.agents.actors import AgentProcess, worker_at
 from quorate.chaos.virtual.agents.checker import evaluate
+from quorate.chaos.virtual.agents.clients import DEADLINE_S, Clients, agents_of
+from quorate.chaos.virtual.agents.history import Record
 from quorate.chaos.virtual.agents.internals import watch_messages
 from quorate.chaos.virtual.agents.invariants import AgentInvariants
 from quorate.chaos.virtual.agents.mix import draw
 from quorate.chaos.virtual.agents.observers import Applied, Observer
-from quorate.chaos.virtual.agents.programs import DEADLINE_S, Clients, agents_of
-from quorate.chaos.virtual.agents.record import Record
 from quorate.chaos.virtual.agents.recovery_checks import RecoveryChecks
 from quorate.chaos.virtual.agents.register import OutsideRegister
 from quorate.chaos.virtual.machine import Machine

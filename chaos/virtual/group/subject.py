@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.virtual import disk
 from quorate.chaos.virtual.faults import KINDS
-from quorate.chaos.virtual.group import checks
+from quorate.chaos.virtual.group import checker
 from quorate.chaos.virtual.group.clients import HUGE_BYTES, Callers, draw_load
 from quorate.chaos.virtual.group.faults import FAULTS
 from quorate.chaos.virtual.group.history import History, Op
@@ -19,7 +19,7 @@ from quorate.chaos.virtual.group.observers import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.core import codec
-from quorate.hosts.model.validation import loaded
+from quorate.hosts.model.stored_values import loaded
 from quorate.hosts.runtime import wiring
 
 if TYPE_CHECKING:
@@ -178,7 +178,7 @@ class GroupSubject(Subject):
 
     def judge(self) -> list[str]:
         states = {machine.id: _contents(machine) for machine in self.world.running()}
-        return checks.evaluate(self.history, states)
+        return checker.evaluate(self.history, states)
 
     def counts(self) -> dict[str, int]:
         ops = self.history.ops

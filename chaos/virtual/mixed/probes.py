@@ -7,11 +7,11 @@ from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.world import World
-from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
+from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.ring.missing_shards import AbsentMembers
 from quorate.consistency.ring.rebalancer import Rebalancer
-from quorate.consistency.store.forward import StoreRpc
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.core.errors import Overloaded
 from quorate.core.group.proposer import Proposer
 from quorate.hosts.runtime.runtime import Runtime

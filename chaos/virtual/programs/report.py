@@ -9,7 +9,7 @@ from typing import Any
 from quorate.chaos.virtual.programs.checker import PROMISES
 from quorate.chaos.virtual.programs.faults import Fault
 from quorate.chaos.virtual.programs.history import History, Violation
-from quorate.chaos.virtual.programs.listing import listing
+from quorate.chaos.virtual.programs.printer import listing
 from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.runs.rows import RUNS, read_run

@@ -11,14 +11,14 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.chaos.virtual.stores import settings
-from quorate.chaos.virtual.stores.calls import Call, Edit
+from quorate.chaos.virtual.stores.checker_histories import Record, at_rest, operation_of, update_of
+from quorate.chaos.virtual.stores.history import Call, Edit
 from quorate.chaos.virtual.stores.host_view import HostView
 from quorate.chaos.virtual.stores.invariants import Oracle
-from quorate.chaos.virtual.stores.record import Record, at_rest, operation_of, update_of
 from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEMS
 from quorate.consistency.check import convergence, linearizability, session, staleness
 from quorate.consistency.check.history import History, Operation
-from quorate.consistency.check.register import Register
+from quorate.consistency.check.register_model import Register
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.merge_functions import Merger

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any
 
-from quorate.chaos.virtual.stores.calls import Call, Calls, Kind, Level
+from quorate.chaos.virtual.stores.history import Call, Calls, Kind, Level
 from quorate.chaos.virtual.stores.host_calls import HostCalls
 from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEM_CHARS, TEXT_ITEMS, Load
 from quorate.chaos.virtual.time import EventQueue

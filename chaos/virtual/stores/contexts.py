@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.chaos.virtual.stores.calls import Edit, Vector
+from quorate.chaos.virtual.stores.history import Edit, Vector
 from quorate.consistency.replica.states import KeyState, RegisterState
 
 LAST_WINS = ("last",)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.virtual.stores import settings
-from quorate.chaos.virtual.stores.calls import Call, ObservedRead, Outcome
+from quorate.chaos.virtual.stores.history import Call, ObservedRead, Outcome
 from quorate.chaos.virtual.stores.host_view import HostView
 from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.consistency.replica.states import GROUP

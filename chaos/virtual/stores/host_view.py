@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.storage.disk_model import Op
-from quorate.chaos.virtual.stores.calls import Edit
+from quorate.chaos.virtual.stores.history import Edit
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.core.storage.engine import Engine

@@ -9,7 +9,7 @@ from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine, MemoryWriter
-from quorate.chaos.virtual.stores.calls import Edit, Vector
+from quorate.chaos.virtual.stores.history import Edit, Vector
 from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.stores.settings import MESSAGE_BYTES_MAX
 from quorate.consistency.replica.definitions import Conflict

@@ -20,7 +20,7 @@ from typing import Any, Final, TypedDict
 from langgraph.checkpoint.base import Checkpoint
 
 from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
-from quorate.hosts.adapters.langgraph.keys import KvPort, batches, digest, segment
+from quorate.hosts.adapters.langgraph.kv_port import KvPort, batches, digest, segment
 from quorate.hosts.adapters.langgraph.pending_writes import PendingWrites
 
 FORMAT: Final = 1

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.hosts.adapters.langgraph.keys import KvPort
+from quorate.hosts.adapters.langgraph.kv_port import KvPort
 
 WAIT_S: Final = 0.002
 WAITS_MAX: Final = 3

@@ -24,7 +24,7 @@ from quorate.hosts.adapters.langgraph.checkpoints import (
     expiry_keys,
     read_groups,
 )
-from quorate.hosts.adapters.langgraph.keys import KvPort, batches, digest
+from quorate.hosts.adapters.langgraph.kv_port import KvPort, batches, digest
 
 SWEEP_THREADS_MAX: Final = 100
 FIRST_ID: Final = "!"

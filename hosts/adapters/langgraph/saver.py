@@ -40,7 +40,7 @@ from quorate.hosts.adapters.langgraph.checkpoints import (
     read_groups,
     thread_prefix,
 )
-from quorate.hosts.adapters.langgraph.keys import KvPort
+from quorate.hosts.adapters.langgraph.kv_port import KvPort
 from quorate.hosts.adapters.rows import check_ttl
 
 KEEP_CHECKPOINTS: Final = 100

@@ -26,7 +26,7 @@ from langgraph.store.base import (
 import quorate
 import quorate.sync
 from quorate import CompareFailed, If, NotCommitted, Record, Then, UsageError, created, put
-from quorate.hosts.adapters.langgraph.keys import KvPort, segment
+from quorate.hosts.adapters.langgraph.kv_port import KvPort, segment
 from quorate.hosts.adapters.rows import check_ttl
 
 PUT_ATTEMPTS_MAX: Final = 100

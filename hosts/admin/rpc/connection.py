@@ -24,7 +24,7 @@ from quorate.core.errors import (
     QuorateError,
     RemovedFromCluster,
 )
-from quorate.core.group.signal import AppliedSignal
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked

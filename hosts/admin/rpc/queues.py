@@ -11,10 +11,10 @@ from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pagination import Budget
 from quorate.hosts.admin.rpc.call import Call
-from quorate.hosts.model.validation import check_size
+from quorate.hosts.model.stored_values import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer, Kind
-from quorate.hosts.queues.jobs import PAGE_BYTES, Jobs, checked_report
+from quorate.hosts.queues.job_service import PAGE_BYTES, Jobs, checked_report
 from quorate.hosts.queues.reports import PutOptions, Turn, View
 
 SILENT_WORKER_S: Final = 1.5

@@ -55,7 +55,7 @@ from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.names import check_name, home_of
 from quorate.hosts.model.spec import Spec, encode_meta, meta_of
 from quorate.hosts.queues.handler_runner import Stage
-from quorate.hosts.queues.jobs import Jobs
+from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
 from quorate.hosts.topics.topic import Topic
 from quorate.hosts.topics.topics import Topics

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorate.hosts.model.classes import AgentClass, Classes
 from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.timing import Goal, Timing
+from quorate.hosts.model.method_latency import Goal, Timing
 
 log = logging.getLogger("quorate.goals")
 

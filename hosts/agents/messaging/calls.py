@@ -27,11 +27,11 @@ from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.backlog import deadline_of
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks, nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
-from quorate.hosts.agents.messaging.guaranteed import GuaranteedSender
+from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, taken_out
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk

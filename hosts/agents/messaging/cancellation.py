@@ -18,8 +18,8 @@ from quorate.core.errors import (
     QuorateError,
     Timeout,
 )
-from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.turn import Turn
 

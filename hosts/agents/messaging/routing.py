@@ -30,9 +30,9 @@ from quorate.core.errors import (
 from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.messaging.call import OutgoingMessage
 from quorate.hosts.agents.messaging.flushes import Flushes
 from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import started
 from quorate.hosts.agents.messaging.routes import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk

@@ -25,7 +25,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.rpc import Reply
 from quorate.core.retry import OutcomeTracker
-from quorate.hosts.agents.messaging.call import Caller, OutgoingMessage
+from quorate.hosts.agents.messaging.outgoing_message import Caller, OutgoingMessage
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import Message, Origin

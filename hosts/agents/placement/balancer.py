@@ -1,4 +1,4 @@
-"""Rebalances agents gradually, on the leader. `rebalance.py` decides which agents move.
+"""Rebalances agents gradually, on the leader. `rebalance_plan.py` decides which agents move.
 
 The balancer checks every `EVERY_S`. It does nothing while an agent is unplaced, while the set of
 hosts changes, or while its own moves are running. A failed move is not retried for a while. A host
@@ -17,7 +17,7 @@ from quorate.core.group.group import Group
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of
-from quorate.hosts.agents.placement.rebalance import (
+from quorate.hosts.agents.placement.rebalance_plan import (
     MovableAgent,
     Move,
     donors,

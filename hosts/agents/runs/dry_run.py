@@ -11,7 +11,7 @@ from quorate.core.tasks import shield
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow
-from quorate.hosts.model.validation import loaded
+from quorate.hosts.model.stored_values import loaded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

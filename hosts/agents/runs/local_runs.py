@@ -40,8 +40,8 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
+from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, check_id
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.validation import VALUE_BYTES_MAX, check_id
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings

@@ -34,7 +34,7 @@ from quorate.hosts.agents.runs.sliced_pages import SlicedPages, read_in_slices
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.validation import check_id, check_size
+from quorate.hosts.model.stored_values import check_id, check_size
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory

@@ -36,7 +36,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of
-from quorate.hosts.model.validation import loaded
+from quorate.hosts.model.stored_values import loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeVar, Unpack, overload
 
-from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.replica.states import RegisterState
+from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import StartFrom, starts_from_newest
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
-from quorate.consistency.store.typed_keys import TypedKeys
 from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
-from quorate.hosts.agents.state.cache import AgentCache
+from quorate.hosts.agents.state.cluster_cache import AgentCache
 from quorate.hosts.agents.state.commit import Committer
 from quorate.hosts.agents.state.event_logs import AgentLogs, Turns
 from quorate.hosts.agents.state.memory import AgentMemory, Undo

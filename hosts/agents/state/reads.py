@@ -22,7 +22,7 @@ from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.validation import loaded
+from quorate.hosts.model.stored_values import loaded
 
 # --------------------------------------------------------------------------------------------------
 # Reads an agent's state: first the current turn's writes, and then the stored values.

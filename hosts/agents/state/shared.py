@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.store import StoreComponents

@@ -10,11 +10,11 @@ from unittest.mock import ANY, AsyncMock
 import pytest
 
 from quorate.chaos.experiment.live import LiveStage
-from quorate.chaos.experiment.load import load
+from quorate.chaos.experiment.loader import load
 from quorate.chaos.experiment.source import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.process.errors import LabError
-from quorate.chaos.report.recorded import RunData, read_folder
+from quorate.chaos.report.run_data import RunData, read_folder
 from quorate.chaos.report.tables import reasons_of
 
 STRONG = 'write = "strong"\nrate = 5\nclients = 1'

@@ -15,7 +15,7 @@ import pytest
 from quorate.chaos.experiment.model import Action, Expectation, Experiment, Operation
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
-from quorate.chaos.report.recorded import read_folder
+from quorate.chaos.report.run_data import read_folder
 
 NAMES = ("east", "west", "north", "south", "centre")
 FAST = {"heartbeat_s": 0.1, "election_min_s": 0.4, "election_max_s": 0.6}

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from html.parser import HTMLParser
 
 from quorate.chaos.report.faults import Fault, Pair
-from quorate.chaos.report.recorded import Call, RunData, recorded
+from quorate.chaos.report.run_data import Call, RunData, recorded
 from quorate.consistency.check.history import Operation
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.chaos.report import png
 from quorate.chaos.report.page import page
-from quorate.chaos.report.recorded import read_folder
+from quorate.chaos.report.run_data import read_folder
 from quorate.core.errors import ConfigError, Unavailable
 from tests.browser import chromium
 from tests.chaos.report.support import parse

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.report import markup, tables
 from quorate.chaos.report.page import page, write_report
-from quorate.chaos.report.recorded import RunData, recorded
+from quorate.chaos.report.run_data import RunData, recorded
 from tests.chaos.report.support import Node, event, parse, record, struck
 from tests.chaos.report.synthetic_runs import Cut, Run, Scene, make
 

@@ -7,8 +7,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.replica.collector import Collector
 from quorate.consistency.replica.replica import StoreReplica
+from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.ring.missing_shards import AbsentMembers
 from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.ring.repair_schedule import RepairSchedule

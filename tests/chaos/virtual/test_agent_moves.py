@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
+from quorate.chaos.virtual.agents.clients import agents_of
+from quorate.chaos.virtual.agents.history import AgentCall
 from quorate.chaos.virtual.agents.internals import engine_of
-from quorate.chaos.virtual.agents.programs import agents_of
-from quorate.chaos.virtual.agents.record import AgentCall
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.chaos.virtual.group import checks
+from quorate.chaos.virtual.group import checker
 from quorate.chaos.virtual.group.history import Effect, History, Kind, Op
 
 
@@ -51,46 +51,46 @@ STATE = {"w/1": ("one", 1, 1), "r0": ("second", 2, 3)}
 
 
 def test_an_honest_history_holds() -> None:
-    assert checks.evaluate(honest().history, {"a": STATE, "b": STATE}) == []
+    assert checker.evaluate(honest().history, {"a": STATE, "b": STATE}) == []
 
 
 def test_a_lost_write_is_caught() -> None:
-    found = checks.evaluate(honest().history, {"a": STATE, "b": {"r0": ("second", 2, 3)}})
+    found = checker.evaluate(honest().history, {"a": STATE, "b": {"r0": ("second", 2, 3)}})
     assert found == ["acknowledged write w/1 is lost on b"]
 
 
 def test_a_double_apply_is_caught() -> None:
     twice = {**STATE, "w/1": ("one", 2, 1)}
-    assert checks.evaluate(honest().history, {"a": STATE, "b": twice}) == [
+    assert checker.evaluate(honest().history, {"a": STATE, "b": twice}) == [
         "w/1 was applied 2 times on b"
     ]
 
 
 def test_a_write_that_moved_is_caught() -> None:
     moved = {**STATE, "w/1": ("one", 1, 7)}
-    assert "differs on a" in checks.evaluate(honest().history, {"a": moved})[0]
+    assert "differs on a" in checker.evaluate(honest().history, {"a": moved})[0]
 
 
 def test_a_stale_read_is_caught_by_witness_replay_and_black_box() -> None:
     scenario = honest()
     scenario.read("r0", "first", 4, 7.0, 8.0)
-    assert len(checks.out_of_order(scenario.history)) == 1
-    assert checks.wrong_answers(scenario.history) == []  # the log agrees: it was so at index 4
-    assert "stale read" in checks.stale_reads(scenario.history.ops)[0]
+    assert len(checker.out_of_order(scenario.history)) == 1
+    assert checker.wrong_answers(scenario.history) == []  # the log agrees: it was so at index 4
+    assert "stale read" in checker.stale_reads(scenario.history.ops)[0]
 
 
 def test_a_stale_read_that_lies_about_its_index_is_caught() -> None:
     scenario = honest()
     scenario.read("r0", "first", 9, 7.0, 8.0)
-    assert checks.out_of_order(scenario.history) == []
-    assert "saw first, not second" in checks.wrong_answers(scenario.history)[0]
-    assert "stale read" in checks.stale_reads(scenario.history.ops)[0]
+    assert checker.out_of_order(scenario.history) == []
+    assert "saw first, not second" in checker.wrong_answers(scenario.history)[0]
+    assert "stale read" in checker.stale_reads(scenario.history.ops)[0]
 
 
 def test_a_read_of_nothing_after_a_write_is_caught() -> None:
     scenario = honest()
     scenario.read("r0", None, 9, 7.0, 8.0)
-    assert "saw nothing" in checks.stale_reads(scenario.history.ops)[0]
+    assert "saw nothing" in checker.stale_reads(scenario.history.ops)[0]
 
 
 def test_a_read_from_the_future_and_of_nobodys_value_are_caught() -> None:
@@ -98,7 +98,7 @@ def test_a_read_from_the_future_and_of_nobodys_value_are_caught() -> None:
     scenario.read("r0", "nobody's", 5, 6.0, 7.0)
     scenario.read("r0", "later", 5, 6.0, 7.0)
     scenario.write("r0", "later", 9, 8.0, 9.0)
-    texts = checks.stale_reads(scenario.history.ops)
+    texts = checker.stale_reads(scenario.history.ops)
     assert "nobody wrote" in texts[0] and "before it was written" in texts[1]
 
 
@@ -106,26 +106,26 @@ def test_a_write_ordered_before_what_had_ended_is_caught() -> None:
     scenario = honest()
     late = scenario.write("r1", "x", 9, 10.0, 11.0)
     scenario.history.effects[late.id].index = late.index = 4
-    assert len(checks.out_of_order(scenario.history)) == 1
+    assert len(checker.out_of_order(scenario.history)) == 1
 
 
 def test_a_compare_that_lied_is_caught() -> None:
     scenario = honest()
     scenario.cas("r0", "first", "third", 9, 7.0)
-    assert "expected first and found second" in checks.wrong_answers(scenario.history)[0]
+    assert "expected first and found second" in checker.wrong_answers(scenario.history)[0]
 
 
 def test_a_refusal_that_was_applied_is_caught() -> None:
     scenario = honest()
     scenario.write("w/2", "two", 9, 7.0, 8.0).outcome = "no"
-    assert "certainly not applied" in checks.refused_yet_applied(scenario.history)[0]
+    assert "certainly not applied" in checker.refused_yet_applied(scenario.history)[0]
 
 
 def test_a_call_past_its_deadline_is_caught() -> None:
     scenario = honest()
     op = scenario.read("r1", None, 9, 7.0, 8.0)
     op.returned = op.deadline + 2.0
-    assert "2.00 s after its deadline" in checks.late_calls(scenario.history.ops, 0.5)[0]
+    assert "2.00 s after its deadline" in checker.late_calls(scenario.history.ops, 0.5)[0]
 
 
 def test_two_effects_of_one_command_are_caught() -> None:
@@ -143,4 +143,4 @@ def test_unknown_writes_may_take_effect_late() -> None:
     slow.outcome = "unknown"
     scenario.read("r0", "second", 6, 8.0, 9.0)
     scenario.read("r0", "slow", 9, 10.0, 11.0)
-    assert checks.evaluate(scenario.history, {"a": {**STATE, "r0": ("slow", 3, 4)}}) == []
+    assert checker.evaluate(scenario.history, {"a": {**STATE, "r0": ("slow", 3, 4)}}) == []

@@ -12,7 +12,7 @@ from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
 from quorate.chaos.virtual.programs import simulation
 from quorate.chaos.virtual.programs.checker import PROMISES
 from quorate.chaos.virtual.programs.generate import generate
-from quorate.chaos.virtual.programs.listing import listing
+from quorate.chaos.virtual.programs.printer import listing
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
 
 pytestmark = pytest.mark.replay

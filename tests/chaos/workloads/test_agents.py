@@ -7,8 +7,8 @@ from __future__ import annotations
 import pytest
 
 from quorate.chaos.workloads.agents import AgentsWorkload, check_families
-from quorate.chaos.workloads.fencing import check_fencing
-from quorate.chaos.workloads.turns import check_turns
+from quorate.chaos.workloads.counter_checker import check_turns
+from quorate.chaos.workloads.fencing_checker import check_fencing
 from tests.chaos.workloads.written import Pen
 
 

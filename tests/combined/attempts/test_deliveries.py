@@ -9,7 +9,7 @@ import quorate
 from quorate import Retry
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation import attempts
-from quorate.hosts.agents.messaging.guaranteed import Keepalive
+from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.reminders import failure_counts
 from tests.combined.attempts.support import pause
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.cache.cached import Cache
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.caches import Caches
 from tests.core.group.fake_group import MiniGroup
 from tests.core.group.virtual import run_virtual

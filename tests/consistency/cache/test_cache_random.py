@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.cache_commands import CacheCommands
-from quorate.consistency.cache.cached import Cache
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
 from tests.consistency.cache.support import CacheHosts, begin, run_with_caches

@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 
 from quorate.consistency.check import linearizability, unique_registers
 from quorate.consistency.check.history import NEVER, History
-from quorate.consistency.check.kv import KeyValue
+from quorate.consistency.check.kv_model import KeyValue
 from quorate.consistency.check.model import Compiled, Model
-from quorate.consistency.check.register import Register
+from quorate.consistency.check.register_model import Register
 from quorate.consistency.check.values import ValueInterner
 from quorate.consistency.check.wgl import search
 from tests.consistency.check.simulated_systems import (

@@ -9,7 +9,7 @@ import random
 import pytest
 
 from quorate.bench.guard.count import WorkCounter
-from quorate.consistency.replica import collector
+from quorate.consistency.replica import tombstone_collector
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from tests.consistency.replica.replica_tools import Place, ReplicaCluster, value_of
 
@@ -113,5 +113,5 @@ def test_deleted_keys_go_as_fast_as_they_come() -> None:
 
 def test_a_collector_with_a_fixed_pace_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Injected bug: a pass handles only one slice."""
-    monkeypatch.setattr(collector, "VAIN_KEYS_MAX", 0)
+    monkeypatch.setattr(tombstone_collector, "VAIN_KEYS_MAX", 0)
     assert kept_tombstones() > MOST_KEPT

@@ -13,7 +13,7 @@ from quorate import Cluster, Host
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core import codec
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.scenarios import FAST, SCENARIO_S
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate import StaleReplica, bounded
-from quorate.consistency.store.forward import StoreRpc
+from quorate.consistency.store.rpc import StoreRpc
 from tests.consistency.store.sides import isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 

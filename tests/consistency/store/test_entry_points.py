@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 import quorate
 from quorate import Host, UsageError
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
-from quorate.consistency.store.forward import packed, unpacked
+from quorate.consistency.store.rpc import packed, unpacked
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded
 from tests.consistency.store.conftest import StoreCluster

@@ -21,7 +21,7 @@ from quorate import (
     bounded,
 )
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.consistency.store.conftest import cut, heal, until
 from tests.consistency.store.support import key_not_of, owners, settled
 from tests.scenarios import FAST

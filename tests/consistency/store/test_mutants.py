@@ -11,9 +11,9 @@ import pytest
 
 from quorate import StaleReplica, bounded
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.forward import StoreRpc
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.reads import Reads
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.waits import DurableQueue
 from tests.consistency.store.conftest import StoreCluster, until
 from tests.scenarios import FAST, run_scenario

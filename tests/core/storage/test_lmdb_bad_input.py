@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from quorate.core.errors import CorruptStorage, QuorateError, WrongDataFolder
+from quorate.core.storage.checksums import seal, seed_of
 from quorate.core.storage.folder import DATA_FILE, check_data_file, verify_data_file
-from quorate.core.storage.records import seal, seed_of
 from tests.core.storage.storage_tools import lmdb_bench
 
 

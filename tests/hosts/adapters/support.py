@@ -9,7 +9,7 @@ from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.conformance.test_utils import generate_checkpoint
 
 from quorate.hosts.adapters.langgraph import checkpoints
-from quorate.hosts.adapters.langgraph.keys import KvPort
+from quorate.hosts.adapters.langgraph.kv_port import KvPort
 
 
 async def rows(host, prefix=""):

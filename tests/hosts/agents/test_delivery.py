@@ -78,7 +78,9 @@ def test_a_message_that_fails_too_often_becomes_a_retryable_dead_letter(
         await letter.retry()
         assert [line for _, line in await taken(two, 2)] == ["second", "first"]
 
-    monkeypatch.setattr("quorate.hosts.agents.messaging.guaranteed.RETRY", Retry(3, delay=0.1))
+    monkeypatch.setattr(
+        "quorate.hosts.agents.messaging.guaranteed_tells.RETRY", Retry(3, delay=0.1)
+    )
     harness.run(scenario())
 
 

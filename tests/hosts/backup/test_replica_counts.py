@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.backup.create import BackupJob
 from tests.scenarios import FAST, run_real
 

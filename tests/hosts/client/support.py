@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import quorate
 import quorate.sync
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.topics import attempts, rows
 from tests.hosts.client.cluster_support import AGAIN
 from tests.scenarios import FAST

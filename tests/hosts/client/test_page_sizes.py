@@ -13,7 +13,7 @@ from quorate import Agent, Cluster, LimitExceeded, durable
 from quorate.core import pagination
 from quorate.hosts.cli.main import main
 from quorate.hosts.client import values
-from quorate.hosts.queues import jobs
+from quorate.hosts.queues import job_service
 from tests.hosts.admin.real_hosts import patch_global
 
 pytestmark = pytest.mark.processes
@@ -99,7 +99,7 @@ async def fill(host):
 
 def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
     monkeypatch.setattr(pagination, "PAGE_BYTES_MAX", SMALL_BYTES)
-    monkeypatch.setattr(jobs, "PAGE_BYTES", SMALL_BYTES)
+    monkeypatch.setattr(job_service, "PAGE_BYTES", SMALL_BYTES)
     monkeypatch.setattr("quorate.hosts.api.pages.LIST_BYTES_MAX", SMALL_BYTES)
 
     async def scenario(cluster, client):

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 import quorate
 from quorate import Host
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 

@@ -9,7 +9,7 @@ import pytest
 
 from quorate import Cluster, ConfigError, Host, TlsFiles, Unavailable
 from quorate.core.raft.members import Configuration, Member
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.membership import members
 from quorate.hosts.membership.addresses import OwnAddress, PeerBook

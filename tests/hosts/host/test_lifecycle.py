@@ -29,7 +29,7 @@ from quorate import (
 )
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import StorageFailed
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.host.conftest import changed
 from tests.inspection import kv_count
 from tests.scenarios import FAST, run_real, run_scenario

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.forward import StoreRpc
+from quorate.consistency.store.rpc import StoreRpc
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario
 

@@ -9,7 +9,7 @@ from urllib.request import urlopen
 import pytest
 
 from quorate import Host, TlsFiles
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.core.wire.x509 import certificates
 from quorate.hosts.cli.parser import build
 from quorate.hosts.cli.settings import gather

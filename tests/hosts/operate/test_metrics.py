@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 import quorate
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin import metric_names
 from quorate.hosts.admin.metrics import SCRAPER

@@ -6,7 +6,7 @@ import logging
 import pytest
 
 import quorate
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.client.cluster_support import scenario, until
 from tests.live.processes import HostProcess
 

@@ -10,7 +10,7 @@ import pytest
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.hosts.admin import metrics
-from quorate.hosts.queues import jobs, waits
+from quorate.hosts.queues import job_service, waits
 from quorate.hosts.queues.writes import Writes
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import now
@@ -111,8 +111,8 @@ async def test_a_frozen_idle_host_delays_one_called_job_and_costs_no_attempt():
 
 
 async def test_the_figures_of_many_queues_are_read_and_rendered_in_pages(monkeypatch):
-    monkeypatch.setattr(jobs, "CHECK_QUEUES", 2)
-    monkeypatch.setattr(jobs, "STATISTICS_QUEUES_MAX", 5)
+    monkeypatch.setattr(job_service, "CHECK_QUEUES", 2)
+    monkeypatch.setattr(job_service, "STATISTICS_QUEUES_MAX", 5)
     monkeypatch.setattr(metrics, "RENDERED_QUEUES", 2)
 
     async with VirtualCluster.local(1, **FAST) as cluster:

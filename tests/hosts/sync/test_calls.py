@@ -9,7 +9,7 @@ import pytest
 import quorate
 import quorate.sync
 from quorate.core.machine import commands
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.client.cluster_support import Item, Shop, SoldOut
 from tests.hosts.sync import stub
 from tests.live.examples_support import wait_for

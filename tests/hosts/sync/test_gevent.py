@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.examples_support import EXAMPLES, asked, running, wait_for
 from tests.tidy.source import ROOT
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
 from tests.tidy.source import ROOT
 

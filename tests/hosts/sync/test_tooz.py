@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 from tests.live.examples_support import running, wait_for
 from tests.live.processes import HostProcess, wait_for_leader, words_of
 

@@ -15,7 +15,9 @@ async def functions_of(call):
     called, before = [], sys.getprofile()
 
     def note(frame, event, _):
-        ours = frame.f_code.co_filename.endswith(("/tracing.py", "/log_context.py", "/timing.py"))
+        ours = frame.f_code.co_filename.endswith(
+            ("/tracing.py", "/log_context.py", "/method_latency.py")
+        )
         if event == "call" and ours and frame.f_code.co_name != "_has_spans":
             called.append(frame.f_code.co_name)
 

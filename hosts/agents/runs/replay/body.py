@@ -24,11 +24,11 @@ from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.replay.asyncio_internals import UNRETRIEVED, check_asyncio
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
-from quorate.hosts.agents.runs.replay.patches import Patches
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
 from quorate.hosts.agents.runs.replay.sequencer import TIMEOUT_MIN_S, Sequencer
 from quorate.hosts.agents.runs.replay.tasks import BodyTask
+from quorate.hosts.agents.runs.replay.version_markers import Patches
 from quorate.hosts.agents.runs.result_notes import note_of, read_result, with_note
 from quorate.hosts.agents.runs.rows import (
     ENDING,
@@ -42,7 +42,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.validation import encoded
+from quorate.hosts.model.stored_values import encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel

@@ -13,7 +13,7 @@ from quorate.chaos.live.cluster.links import OPEN, Condition, Kind, ProxyLinks, 
 from quorate.chaos.live.toxiproxy.api import Proxy
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 from tests.chaos.live.toxiproxy.conftest import echo, halt
 from tests.chaos.live.toxiproxy.support import dialled, rest_of, say
 

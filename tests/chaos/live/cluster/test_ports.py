@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from quorate.core.wire.ports import PORT_FIRST, PORT_LAST, free_ports
+from quorate.core.wire.port_allocator import PORT_FIRST, PORT_LAST, free_ports
 
 pytestmark = pytest.mark.processes
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.processes
 TAKES = """
 import os, sys
 os.getpid = lambda: 7
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 print(*free_ports(150), flush=True)
 sys.stdin.read()
 """

@@ -25,7 +25,7 @@ from pysyncobj.tcp_connection import TcpConnection
 from quorate.core.wire import Lane
 from quorate.core.wire.frames import FROM_DIALLER, Decoder
 from quorate.core.wire.limits import WireLimits
-from quorate.core.wire.ports import free_ports
+from quorate.core.wire.port_allocator import free_ports
 from quorate.core.wire.send_queues import SendQueues
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time
 from tests.core.raft.contracts.quorate_engine import QuorateCluster

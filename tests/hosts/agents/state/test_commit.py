@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import Fenced, InvariantBroken, NoQuorum, OutcomeUnknown, Overloaded
+from quorate.hosts.agents.state.marker_scan import find_last
 from quorate.hosts.agents.state.markers import TurnMark
-from quorate.hosts.agents.state.position import find_last
 from tests.hosts.agents.state.commit_support import (
     Doubt,
     after,

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.replica.definitions import StoreDef
 from quorate.core import codec
-from quorate.hosts.agents.state import remote
+from quorate.hosts.agents.state import recovery_rpc
 from quorate.hosts.agents.state.keys import STORE
 from tests.consistency.replica.replica_tools import ReplicaCluster
 
@@ -18,7 +18,7 @@ ELEMENTS = [f"element {number} " + "x" * 100 for number in range(100)]
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(remote, "PAGE_BYTES_MAX", 2_000)
+    monkeypatch.setattr(recovery_rpc, "PAGE_BYTES_MAX", 2_000)
 
 
 def add(town: ReplicaCluster, elements: list[str]) -> None:
@@ -33,7 +33,7 @@ def transfer_pages(town: ReplicaCluster) -> list[int]:
     sizes: list[int] = []
     vector = dict(b.applied)
     while after is not None:
-        rows, after, _ = remote.page(a, SCOPE, after, vector, bytes_max=2_000)
+        rows, after, _ = recovery_rpc.page(a, SCOPE, after, vector, bytes_max=2_000)
         sizes.append(len(codec.dumps(rows)))
         entries: list[list[Any]] = [[STORE, key, wire] for key, wire in rows]
         b.absorb(entries, lambda _: None)

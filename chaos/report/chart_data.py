@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from quorate.chaos.report.grid import Grid
-from quorate.chaos.report.recorded import Call
+from quorate.chaos.report.run_data import Call
 from quorate.core.histogram import percentile
 
 OPERATIONS_MAX = 6

@@ -20,7 +20,7 @@ from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, in
 from quorate.chaos.report import units
 from quorate.chaos.report.faults import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
-from quorate.chaos.report.recorded import Call, RunData
+from quorate.chaos.report.run_data import Call, RunData
 from quorate.consistency.check.verdict import Verdict, Word
 
 ERROR_CHARS_MAX: Final = 200

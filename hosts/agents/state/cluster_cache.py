@@ -1,6 +1,6 @@
 """`self.state.cached(name)`: an agent's view of the cluster's cache.
 
-All agents share one cache, with a key prefix for each. `consistency/cache/cached.py` describes its
+All agents share one cache, with a key prefix for each. `consistency/cache/cache.py` describes its
 guarantees.
 """
 
@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
+from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.cache_commands import Applied
-from quorate.consistency.cache.cached import Cache
 from quorate.consistency.cache.options import Level
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.state.keys import STORE

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.demo.write_record import Copy, Ledger, Ranges
+from quorate.chaos.demo.write_ledger import Copy, Ledger, Ranges
 from quorate.chaos.demo.write_workload import key_of, prefix_of, value_of
 from quorate.chaos.process import lines
 

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from quorate.bench.load.ages import Ages, Read, WriteTimes, ages
+from quorate.bench.load.staleness import Ages, Read, WriteTimes, ages
 
 pytestmark = pytest.mark.processes
 

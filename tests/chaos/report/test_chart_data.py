@@ -6,8 +6,8 @@ import json
 
 import pytest
 
+from quorate.chaos.report import chart_data, recovery
 from quorate.chaos.report import faults as facts
-from quorate.chaos.report import figures, recovery
 from quorate.chaos.report.grid import BUCKETS_MAX, grid
 from quorate.chaos.report.lanes import lanes, natural
 from quorate.core.histogram import percentile
@@ -37,9 +37,9 @@ def test_percentiles_are_values_that_were_measured() -> None:
     assert percentile([1.0, 2.0, 3.0, 4.0], 50) == 2.0
     assert percentile([1.0, 2.0, 3.0, 4.0], 99) == 4.0
     assert percentile([float(n) for n in range(1, 101)], 95) == 95.0
-    found = figures.spread([0.003, 0.001, 0.002])
-    assert found == figures.Latency(0.002, 0.003, 0.003, 3)
-    assert figures.spread([]) is None
+    found = chart_data.spread([0.003, 0.001, 0.002])
+    assert found == chart_data.Latency(0.002, 0.003, 0.003, 3)
+    assert chart_data.spread([]) is None
 
 
 # --- pace and latency -----------------------------------------------------------------------------
@@ -53,7 +53,7 @@ def test_pace_counts_answers_where_they_came_and_silence_where_it_was_asked() ->
         call("a/4", 0.1, 0.55, "unknown"),
         call("a/5", 0.35, None, "unknown"),
     ]
-    pace = figures.pace(calls, grid(1.0, buckets_max=10))
+    pace = chart_data.pace(calls, grid(1.0, buckets_max=10))
     assert pace.ok == {"read": [1, *[0] * 9], "write": [*[0] * 9, 1]}
     assert pace.fail == [0, 1, 0, 0, 0, 0, 0, 0, 0, 0]
     assert pace.unknown == [0, 0, 0, 1, 0, 1, 0, 0, 0, 0]
@@ -63,7 +63,7 @@ def test_pace_counts_answers_where_they_came_and_silence_where_it_was_asked() ->
 
 def test_the_last_bucket_is_as_long_as_the_run() -> None:
     cells = grid(1.05, buckets_max=11)
-    pace = figures.pace([call("a/1", 1.0, 1.02)], cells)
+    pace = chart_data.pace([call("a/1", 1.0, 1.02)], cells)
     assert cells.lasts(cells.count - 1) == pytest.approx(0.05)
     assert pace.per_s("read")[-1] == pytest.approx(20.0)
 
@@ -76,7 +76,7 @@ def test_latency_counts_where_the_call_was_made_and_only_when_acknowledged() -> 
         call("a/4", 0.05, 0.5, "fail"),
         call("a/5", 0.9, None, "unknown"),
     ]
-    rows = figures.latency(calls, grid(1.0, buckets_max=10))["read"]
+    rows = chart_data.latency(calls, grid(1.0, buckets_max=10))["read"]
     assert rows[0] is not None
     assert (rows[0].count, rows[0].p50, rows[0].most) == (
         2,
@@ -88,8 +88,8 @@ def test_latency_counts_where_the_call_was_made_and_only_when_acknowledged() -> 
 
 def test_rare_operations_are_drawn_together() -> None:
     calls = [call("a/1", i * 0.1, i * 0.1 + 0.01, f=f"op{i % n}") for n in (9, 3) for i in range(9)]
-    assert figures.operation_names(calls) == ["op0", "op1", "op2", "op3", "op4", "others"]
-    pace = figures.pace(calls, grid(1.0))
+    assert chart_data.operation_names(calls) == ["op0", "op1", "op2", "op3", "op4", "others"]
+    pace = chart_data.pace(calls, grid(1.0))
     assert sum(map(sum, pace.ok.values())) == 18
     assert sum(pace.ok["others"]) == 4
 
@@ -104,7 +104,7 @@ def test_a_host_that_waits_is_not_idle_and_not_served() -> None:
         call("b/2", 0.95, 0.96, "fail"),
         call("b/3", 0.9, 0.97, level="local"),
     ]
-    rows = figures.availability(calls, grid(1.0, buckets_max=10))
+    rows = chart_data.availability(calls, grid(1.0, buckets_max=10))
     assert list(rows) == [("a", "read"), ("b", "local"), ("b", "read")]
     assert [cell.share for cell in rows["a", "read"]] == [1.0, *[None] * 9]
     assert [cell.share for cell in rows["b", "read"]] == [None, *[0.0] * 9]

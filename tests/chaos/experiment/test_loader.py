@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.experiment.actions import parse_action
 from quorate.chaos.experiment.examples import FOLDER, copy_example, examples
-from quorate.chaos.experiment.load import load
+from quorate.chaos.experiment.loader import load
 from quorate.chaos.experiment.model import Action
+from quorate.chaos.experiment.parse_timeline import parse_action
 from quorate.chaos.experiment.source import ExperimentError, Source
 
 GOOD = """\

@@ -12,8 +12,8 @@ from itertools import pairwise
 from typing import Any
 
 from quorate.chaos.demo.view import Guarantee
-from quorate.chaos.workloads.fencing import check_fencing
-from quorate.chaos.workloads.turns import check_turns
+from quorate.chaos.workloads.counter_checker import check_turns
+from quorate.chaos.workloads.fencing_checker import check_fencing
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.experiment.expect import evaluate
+from quorate.chaos.experiment.expectations import evaluate
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.parse_expectations import parse_expectation
-from quorate.chaos.report.recorded import recorded
+from quorate.chaos.report.run_data import recorded
 from quorate.consistency.check.verdict import Anomaly, Verdict
 
 HOSTS = ("a", "b", "c")

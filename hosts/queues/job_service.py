@@ -29,7 +29,7 @@ from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import Budget
 from quorate.hosts.model.batching import Batcher, BatchLimits
-from quorate.hosts.model.validation import check_size
+from quorate.hosts.model.stored_values import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
 from quorate.hosts.queues.legacy_workers import LegacyWorkers

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from quorate.bench.systems.agent_system import RUNS, TELLS, AgentSystem
-from quorate.bench.systems.raft_group import START_TIMEOUT_S, RaftGroup
+from quorate.bench.systems.quorate_kv import START_TIMEOUT_S, RaftGroup
 
 
 class AgentGroup(RaftGroup, AgentSystem):

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.experiment.model import Action
-from quorate.chaos.experiment.timeline import Timeline, resolve
+from quorate.chaos.experiment.timeline_runner import Timeline, resolve
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual.cluster import run

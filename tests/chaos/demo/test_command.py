@@ -9,8 +9,8 @@ from argparse import Namespace
 
 import pytest
 
-from quorate.chaos.demo import agents, failover, levels, show
-from quorate.chaos.demo.live import LiveView, sparkline
+from quorate.chaos.demo import agents, command, failover, levels
+from quorate.chaos.demo.terminal_view import LiveView, sparkline
 from quorate.chaos.demo.view import Guarantee, View
 
 pytestmark = pytest.mark.processes
@@ -27,17 +27,17 @@ def test_any_violation_gives_exit_code_1(monkeypatch, capsys, broken) -> None:
     plays(failover, {name: int(name == broken) for name in ("lost", "duplicated")})
     plays(levels, {"held": broken != "levels"})
     plays(agents, {"held": broken != "agents"})
-    code = asyncio.run(show.run(Namespace(data=None, json=True, plain=False, seconds=1)))
+    code = asyncio.run(command.run(Namespace(data=None, json=True, plain=False, seconds=1)))
     assert code == (1 if broken else 0)
     assert set(json.loads(capsys.readouterr().out)) == {"lost", "duplicated", "levels", "agents"}
 
 
 def test_a_terminal_gets_the_live_view_only_with_rich(monkeypatch) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    assert type(show._choose_view(Namespace(json=False, plain=False))) is LiveView
-    assert type(show._choose_view(Namespace(json=False, plain=True))) is View
-    monkeypatch.setitem(sys.modules, "quorate.chaos.demo.live", None)
-    assert type(show._choose_view(Namespace(json=False, plain=False))) is View
+    assert type(command._choose_view(Namespace(json=False, plain=False))) is LiveView
+    assert type(command._choose_view(Namespace(json=False, plain=True))) is View
+    monkeypatch.setitem(sys.modules, "quorate.chaos.demo.terminal_view", None)
+    assert type(command._choose_view(Namespace(json=False, plain=False))) is View
 
 
 @pytest.mark.parametrize(("held", "word"), [(True, "kept"), (False, "BROKEN")])

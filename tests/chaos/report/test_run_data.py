@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.report.recorded import read_folder, recorded
+from quorate.chaos.report.run_data import read_folder, recorded
 from tests.chaos.report.support import event, record, struck
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from queue import Queue
 
 import quorate
-from quorate.hosts.model.loop_detection import needs_loop
+from quorate.hosts.model.event_loop_affinity import needs_loop
 from tests.hosts.queues.support import on_three_hosts
 
 
@@ -116,7 +116,7 @@ def test_a_plain_function_on_the_loop_is_logged_once(caplog):
         assert not needs_loop(lambda: event.is_set())
     (message,) = caplog.messages
     assert "logged_once.<locals>.<lambda>" in message
-    assert "test_loop_detection.py:" in message
+    assert "test_event_loop_affinity.py:" in message
 
 
 @on_three_hosts

@@ -13,7 +13,7 @@ from quorate.chaos.report.faults import Fault
 from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.lanes import Lane, MarkedOperation, Window, natural
 from quorate.chaos.report.markup import Markup, clip, tag
-from quorate.chaos.report.recorded import Call
+from quorate.chaos.report.run_data import Call
 
 LANE = 11
 DETAIL = 15

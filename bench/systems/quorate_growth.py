@@ -9,10 +9,10 @@ from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.processes import HOSTS, run_load
-from quorate.bench.systems.raft_group import START_TIMEOUT_S
-from quorate.bench.systems.store_group import StoreGroup
+from quorate.bench.systems.quorate_kv import START_TIMEOUT_S
+from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.bench.workers.usage import memory_mb
-from quorate.core.wire.ports import free_addresses
+from quorate.core.wire.port_allocator import free_addresses
 
 
 class GrowthGroup(StoreGroup):

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.consistency.store import handles
+from quorate.consistency.store import crdt_handles
 
 
 class TypedKeys:
     """Creates CRDT handles. A handle has no state, and creating one reads and writes nothing."""
 
-    def g_counter(self, key: str) -> handles.GCounter:
+    def g_counter(self, key: str) -> crdt_handles.GCounter:
         """Access a key as a grow-only counter.
 
         Args:
@@ -22,9 +22,9 @@ class TypedKeys:
         Returns:
             A handle for the counter.
         """
-        return handles.GCounter(self._store(), key)
+        return crdt_handles.GCounter(self._store(), key)
 
-    def pn_counter(self, key: str) -> handles.PnCounter:
+    def pn_counter(self, key: str) -> crdt_handles.PnCounter:
         """Access a key as a counter that can be incremented and decremented.
 
         Args:
@@ -33,9 +33,9 @@ class TypedKeys:
         Returns:
             A handle for the counter.
         """
-        return handles.PnCounter(self._store(), key)
+        return crdt_handles.PnCounter(self._store(), key)
 
-    def g_set(self, key: str) -> handles.GSet:
+    def g_set(self, key: str) -> crdt_handles.GSet:
         """Access a key as a grow-only set.
 
         Args:
@@ -44,9 +44,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return handles.GSet(self._store(), key)
+        return crdt_handles.GSet(self._store(), key)
 
-    def two_phase_set(self, key: str) -> handles.TwoPhaseSet:
+    def two_phase_set(self, key: str) -> crdt_handles.TwoPhaseSet:
         """Access a key as a set in which removal is permanent.
 
         Args:
@@ -55,9 +55,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return handles.TwoPhaseSet(self._store(), key)
+        return crdt_handles.TwoPhaseSet(self._store(), key)
 
-    def or_set(self, key: str) -> handles.OrSet:
+    def or_set(self, key: str) -> crdt_handles.OrSet:
         """Access a key as an observed-remove set, in which an addition wins over a concurrent
         removal.
 
@@ -67,9 +67,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return handles.OrSet(self._store(), key)
+        return crdt_handles.OrSet(self._store(), key)
 
-    def lww_register(self, key: str) -> handles.LwwRegister:
+    def lww_register(self, key: str) -> crdt_handles.LwwRegister:
         """Access a key as a last-write-wins register.
 
         Args:
@@ -78,9 +78,9 @@ class TypedKeys:
         Returns:
             A handle for the register.
         """
-        return handles.LwwRegister(self._store(), key)
+        return crdt_handles.LwwRegister(self._store(), key)
 
-    def mv_register(self, key: str) -> handles.MvRegister:
+    def mv_register(self, key: str) -> crdt_handles.MvRegister:
         """Access a key as a multi-value register, which keeps all concurrent writes.
 
         Args:
@@ -89,9 +89,9 @@ class TypedKeys:
         Returns:
             A handle for the register.
         """
-        return handles.MvRegister(self._store(), key)
+        return crdt_handles.MvRegister(self._store(), key)
 
-    def flag(self, key: str) -> handles.Flag:
+    def flag(self, key: str) -> crdt_handles.Flag:
         """Access a key as a boolean flag, for which enabling wins over concurrent disabling.
 
         Args:
@@ -100,9 +100,9 @@ class TypedKeys:
         Returns:
             A handle for the flag.
         """
-        return handles.Flag(self._store(), key)
+        return crdt_handles.Flag(self._store(), key)
 
-    def or_map(self, key: str) -> handles.OrMap:
+    def or_map(self, key: str) -> crdt_handles.OrMap:
         """Access a key as a map whose fields are CRDTs.
 
         Args:
@@ -111,9 +111,9 @@ class TypedKeys:
         Returns:
             A handle for the map.
         """
-        return handles.OrMap(self._store(), key)
+        return crdt_handles.OrMap(self._store(), key)
 
-    def sequence(self, key: str) -> handles.Sequence:
+    def sequence(self, key: str) -> crdt_handles.Sequence:
         """Access a key as a list that hosts can edit concurrently.
 
         Args:
@@ -122,7 +122,7 @@ class TypedKeys:
         Returns:
             A handle for the sequence.
         """
-        return handles.Sequence(self._store(), key)
+        return crdt_handles.Sequence(self._store(), key)
 
     def _store(self) -> Any:
         return self

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView, Load
-from quorate.hosts.agents.placement.rebalance import (
+from quorate.hosts.agents.placement.rebalance_plan import (
     MovableAgent,
     Move,
     donors,

@@ -9,7 +9,7 @@ import pytest
 
 from quorate import UsageError
 from quorate.consistency.replica.states import CrdtState
-from quorate.consistency.store.handles import Handle
+from quorate.consistency.store.crdt_handles import Handle
 from tests.consistency.store.conftest import StoreCluster, until
 
 pytestmark = pytest.mark.runner(fixture="harness")

@@ -63,7 +63,7 @@ def _choose_view(args: argparse.Namespace) -> View:
     """Choose the output: none for `--json`, live on a terminal with rich, otherwise plain lines."""
     if not (args.json or args.plain) and sys.stdout.isatty():
         with suppress(ImportError):
-            from quorate.chaos.demo.live import LiveView
+            from quorate.chaos.demo.terminal_view import LiveView
 
             return LiveView()
     return View(silent=args.json)

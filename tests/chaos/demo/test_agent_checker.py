@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.chaos.demo import agents
-from quorate.chaos.demo.agent_record import KINDS, check, guarantees
+from quorate.chaos.demo.agent_checker import KINDS, check, guarantees
 from quorate.chaos.demo.view import View
 from quorate.core.errors import Timeout
 from tests.chaos.workloads.written import Pen

@@ -11,7 +11,7 @@ from typing import Any
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.processes import HOSTS, run_load
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 
 
 class AdminGroup(RaftGroup):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.demo.level_record import find, guarantees
+from quorate.chaos.demo.level_checker import find, guarantees
 from quorate.chaos.demo.level_tables import tables
 from quorate.chaos.demo.view import View
 

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.chaos.virtual.agents.actors import START_FAILS, PlannedError, Worker
+from quorate.chaos.virtual.agents.history import AgentCall, Record
 from quorate.chaos.virtual.agents.mix import Mix
-from quorate.chaos.virtual.agents.record import AgentCall, Record
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import AgentError, AgentNotFound, QuorateError, UsageError

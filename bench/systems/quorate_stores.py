@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.processes import HOSTS
-from quorate.bench.systems.raft_group import RaftGroup
+from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.bench.workers.usage import cpu_s
 from quorate.chaos.live.cluster.links import Condition, Links
 from quorate.chaos.process.errors import ChildFailed
