@@ -89,24 +89,24 @@ class Job(Awaitable[Any], Generic[T]):
         ```
     """
 
-    def __init__(self, home: QueueRef, view: View) -> None:
+    def __init__(self, home: QueueRef, shown: View) -> None:
         self._home = home
-        self._data: bytes = view["data"]
+        self._data: bytes = shown["data"]
         self._taken = False
-        self._has_lost_worker = "deaths" in view
-        self._held_until: float = view.get("held_until", 0.0)
-        self._was_read = "status" in view
-        self.id: str = view["id"]
-        self.status: str = view.get("status", "waiting")
-        self.stage: int = view.get("stage", 0)
-        self.token: int = view.get("token", 0)
+        self._has_lost_worker = "deaths" in shown
+        self._held_until: float = shown.get("held_until", 0.0)
+        self._was_read = "status" in shown
+        self.id: str = shown["id"]
+        self.status: str = shown.get("status", "waiting")
+        self.stage: int = shown.get("stage", 0)
+        self.token: int = shown.get("token", 0)
         """A fencing token for external systems. It grows each time the job is taken."""
-        self.errors: list[str] = list(view.get("errors", ()))
+        self.errors: list[str] = list(shown.get("errors", ()))
         """The last ten errors."""
-        self.attempts: int = view.get("failures", len(self.errors))
+        self.attempts: int = shown.get("failures", len(self.errors))
         """How many attempts at the current stage have failed and were counted."""
-        self.carried: Any = view.get("carried")
-        self.key: str | None = view.get("key") or None
+        self.carried: Any = shown.get("carried")
+        self.key: str | None = shown.get("key") or None
         """The `key` with which the job was put."""
 
     @property
