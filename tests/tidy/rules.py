@@ -222,7 +222,7 @@ SHELLS: dict[str, str] = {
     },
     **{
         f"consistency/cache/{name}.py": _CALLERS
-        for name in ("cached", "caches", "dependencies", "cache_commands", "cache_watcher")
+        for name in ("cache", "caches", "dependencies", "cache_commands", "cache_watcher")
     },
 }
 """Modules under `PURE` must be pure, unless they are listed here with a reason."""
@@ -312,7 +312,7 @@ HOMES: dict[str, tuple[str, ...]] = {
         ("fcntl", "resource", "ctypes"),
         ("core/platform.py", "chaos/", "bench/", "examples/", "tests/"),
     ),
-    "cbor2": ("core/codec.py", "tests/core/wire/"),
+    "cbor2": ("core/codec.py", "tests/core/test_codec.py", "tests/core/test_value_checks.py"),
     "msgspec": ("core/typed/", "hosts/api/", "tests/hosts/api/"),
     "aiohttp": (
         *("hosts/admin/", "chaos/live/toxiproxy/", "chaos/report/", "bench/peers/"),
