@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.function_refs import reference
-from quorate.hosts.agents.runs.rows import WARNING, StepRow, kind_of
+from quorate.hosts.agents.runs.rows import FOREVER_MS, WARNING, StepRow, kind_of
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waits import Wait, Waits
@@ -87,13 +87,13 @@ class LiveExecutor:
 
     # --- starting ---------------------------------------------------------------------------------
 
-    def prepare(self, marks: dict[str, bytes | None]) -> bool:
-        if not self._is_preparing and (marks or self._was_suspended):
+    def prepare(self, marks: dict[str, bytes | None], expired_waits: list[Request]) -> bool:
+        if not self._is_preparing and (marks or expired_waits or self._was_suspended):
             self._is_preparing = True
-            self._spawn(self._prepare(marks))
+            self._spawn(self._prepare(marks, expired_waits))
         return not self._is_preparing
 
-    async def _prepare(self, marks: dict[str, bytes | None]) -> None:
+    async def _prepare(self, marks: dict[str, bytes | None], expired_waits: list[Request]) -> None:
         journal = self._journal
         while (run := journal.run).suspended:
             await journal.replace_run(run._replace(suspended=""))
@@ -105,6 +105,13 @@ class LiveExecutor:
                 await journal.erase_step(name)
                 continue
             await self.write_mark(name, value)
+        for timer in expired_waits:
+            if timer.recorded is None and self._counts[True] < TIMERS_MAX:
+                self._counts[True] += 1
+                # The row has no deadline, because a recorded deadline would delay the timer.
+                timer.recorded = self._open_row(timer, journal.now_ms(), FOREVER_MS)
+                await journal.keep_step(self._waits.name(timer), timer.recorded)
+        expired_waits.clear()
         self._was_suspended = self._is_preparing = False
 
     async def write_mark(self, name: str, value: bytes) -> None:
@@ -187,10 +194,10 @@ class LiveExecutor:
         except BaseException as error:  # a `GeneratorExit` from a future reaches only this frame
             if asyncio.current_task(self._loop) is not task:
                 raise  # the coroutine is being closed
-            self._hand_on(job, request, context, partial(work.resume, job, failed(error)))
+            self._hand_on(job, request, context, partial(work.run_attempts, job, failed(error)))
             return
         if task.cancelling() or job.abandoned:
-            self._hand_on(job, request, context, partial(work.resume, job, (value, None)))
+            self._hand_on(job, request, context, partial(work.run_attempts, job, (value, None)))
             return
         row = None
         try:
@@ -277,11 +284,13 @@ class LiveExecutor:
             wait.is_queued = True
             self._reserve(wait.request, _State.DUE, wait)
         for wait in unrecorded:
-            wait.is_recorded, journal = True, self._journal
-            row = wait.request.origin._replace(
-                number=journal.next_number(), at_ms=journal.now_ms(), until_ms=wait.until_ms
-            )
-            self._write(wait, row.timed(wait.began_ms, 0, None))
+            wait.is_recorded = True
+            self._write(wait, self._open_row(wait.request, wait.began_ms, wait.until_ms))
+
+    def _open_row(self, request: Request, began_ms: int, until_ms: int) -> StepRow:
+        """Return the row of a wait that has not ended."""
+        row = request.origin._replace(began_ms=began_ms, until_ms=until_ms)
+        return row._replace(number=self._journal.next_number(), at_ms=self._journal.now_ms())
 
     def _write(self, wait: Wait, row: StepRow | None, then: Callable[[], object] = tuple) -> None:
         """Write or erase the row of a wait, after its earlier writes."""
@@ -301,7 +310,7 @@ class LiveExecutor:
             return
         self._waits.remove(wait)
         is_timer = request.kind == "timer"
-        if is_timer and wait.has_row and scheduler.io_count != request.io_count:
+        if is_timer and wait.is_recorded and scheduler.io_count != request.io_count:
             # A replay repeats the I/O that this timer limited, and needs the full time again.
             scheduler.push(self._write, wait, None)
             self.sequencer.wake()

@@ -80,6 +80,7 @@ def retry_writes(
     causes = set(run.causes or ())
     if run.causes is None and not run.suspended:
         causes = set(unhandled_failures(rows, (), last))
+    timeouts = [row for n, row in rows.items() if row.number in causes and kind_of(n) == "timer"]
 
     def put(name: str, row: StepRow) -> commands.Command:
         return commands.put(step_key(id_, name), stamped(row.encode()), ns=STEPS)
@@ -98,14 +99,15 @@ def retry_writes(
             writes.append(delete(UNDO + name))
         is_new_call = LINK + name in rows and row.error is None and row.number >= first
         if is_undone or is_new_call:  # a new request ID, or the finished child would stand for it
-            mark = rows.get(
-                UNDONE + name, StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
-            )
+            never_undone = StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
+            mark = rows.get(UNDONE + name, never_undone)
             times = codec.encode_value(codec.decode_value(mark.value) + 1)
             writes.append(put(UNDONE + name, mark._replace(value=times)))
-        is_stale = not row.ended and (kind_of(name) == "timer" or row.until_ms <= now_ms)
+        # A `wait_for` that had no time left gets new time only with a timeout that was around it.
+        restarts = row.seconds != 0 or any(timeout.asked <= row.asked for timeout in timeouts)
+        is_stale = restarts if kind_of(name) == "timer" else row.until_ms <= now_ms
         is_redone = is_undone or row.number >= first or row.number in causes
-        if is_redone or is_stale or kind_of(name) == "cancel":
+        if is_redone or (is_stale and not row.ended) or kind_of(name) == "cancel":
             writes.append(delete(name))
             if row.mail:  # it was an answer to the first attempt
                 writes.append(commands.delete(row.mail, MAIL))

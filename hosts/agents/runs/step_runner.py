@@ -134,10 +134,6 @@ class StepRunner:
         is_known = job.name in journal.steps or job.name in journal.failures
         return not (is_guarded or is_known or self._is_own(job))
 
-    def resume(self, job: RunningStep, first: Outcome) -> Awaitable[StepRow | None]:
-        """Like `do`, for a job whose first `attempt` had this outcome."""
-        return self._do(job, first)
-
     async def keep(self, job: RunningStep, row: StepRow) -> StepRow:
         """Commit the row of a job, and return it. Raises `Fenced`."""
         await self._journal.keep_step(job.name, row)
@@ -157,11 +153,11 @@ class StepRunner:
                 what = f"the undo of step {job.name.removeprefix(UNDO)!r}"
             crashes = self._activation.host.crashes
             job.guard = crashes.guard(self._activation, work, what, suspect=self.suspect)
-        return self._do(job) if job.guard is None else self._do_guarded(job, job.guard)
+        return self.run_attempts(job) if job.guard is None else self._do_guarded(job, job.guard)
 
     async def _do_guarded(self, job: RunningStep, guard: Guard) -> StepRow | None:
         try:
-            row = await self._do(job)
+            row = await self.run_attempts(job)
             if row is not None:
                 self.suspect = False
                 guard.finish()
@@ -169,7 +165,8 @@ class StepRunner:
         finally:
             guard.pause()
 
-    async def _do(self, job: RunningStep, first: Outcome | None = None) -> StepRow | None:
+    async def run_attempts(self, job: RunningStep, first: Outcome | None = None) -> StepRow | None:
+        """Like `do`, without adding a crash guard. `first` is the outcome of an `attempt`."""
         retry, task = job.call.retry, asyncio.current_task()
         assert task is not None
         job.failures, resume_at = self._earlier_failures(job)

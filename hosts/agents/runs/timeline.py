@@ -181,7 +181,8 @@ class _Timeline:
     def _waits(self, name: str, row: StepRow) -> bool:
         if self._active is not None and self._knows(row):
             return name in self._active.waits
-        return not self._is_over and (row.until_ms > self._now_ms or kind_of(name) != "timer")
+        is_ahead = self._now_ms < row.until_ms < FOREVER_MS
+        return not self._is_over and (kind_of(name) != "timer" or is_ahead)
 
     def _knows(self, row: StepRow) -> bool:
         """Return whether the agent's host reported its work after it had written this row."""

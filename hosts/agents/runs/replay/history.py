@@ -96,9 +96,8 @@ class History:
                     self._after.setdefault(row.before, set()).add(name)
             elif kind_of(name) != "cancel":
                 self._places[row.place] = name
-                self._alike.setdefault((*wait_of(name), row.before, row.seconds), deque()).append(
-                    name
-                )
+                key = *wait_of(name), row.before, row.seconds
+                self._alike.setdefault(key, deque()).append(name)
                 self._waits.setdefault(wait_of(name), {})[name] = row
 
     def is_strict(self, row: StepRow) -> bool:
@@ -160,7 +159,7 @@ class History:
             row = self.unasked.get(name)
             if row is not None and row.code != self._code and row.asked <= self.position:
                 return None  # other code may have given this timeout another place
-        return True  # a deadline that had passed would have left a row before any further work
+        return True  # a deadline that had passed would have left a row before any work or result
 
     def _was_clean_up(self, name: str, request: Request) -> bool:
         """Whether a `finally` block did the step for a failure that `retry()` has overcome."""

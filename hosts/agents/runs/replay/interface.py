@@ -26,8 +26,8 @@ class Outcome(NamedTuple):
 class Executor(Protocol):
     """Does the work that has no row yet."""
 
-    def prepare(self, marks: dict[str, bytes | None], /) -> bool:
-        """Record and remove these marks, in order. Returns whether new work may start."""
+    def prepare(self, marks: dict[str, bytes | None], expired_waits: list[Request], /) -> bool:
+        """Record and remove these marks and timers. Returns whether new work may start."""
         ...
 
     def start(self, request: Request, /) -> None:

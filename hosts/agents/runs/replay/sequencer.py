@@ -63,6 +63,12 @@ class Sequencer:
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self.marks: dict[str, bytes | None] = {}
         """Rows that must be written, or with None erased, before new work starts."""
+        self._expired_waits: list[Request] = []
+        """The timers of `wait_for` calls that did not start their coroutines for lack of time.
+
+        Only a timer's row tells a replay so, and the call may be cancelled before its timer fires.
+        So these get a row before any new work or result.
+        """
         self.start_checks: dict[str, Callable[[], str]] = {}
         """Checks before a step starts. One that returns a reason suspends the run instead."""
         self.on_first_start: Callable[[dict[str, bytes | None]], None] | None = None
@@ -85,7 +91,7 @@ class Sequencer:
         self._expired: Request | None = None
         """A timeout that must fire before the work that was asked for after it may start."""
         self._is_overdue = False
-        """The next timer belongs to a `wait_for` that has time left only for the replay's sake."""
+        """The next timer belongs to a `wait_for` whose deadline has passed by the clock."""
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._wake_timer: asyncio.TimerHandle | None = None
@@ -196,13 +202,15 @@ class Sequencer:
         had_time = self._history.had_time_left(place, before)
         has_time = seconds > 0 if had_time is None else had_time
         # asyncio creates the timer, so this cannot reach `_timer` as an argument.
-        self._is_overdue = has_time and seconds <= 0
+        self._is_overdue = seconds <= 0
         return max(seconds, TIMEOUT_MIN_S) if has_time else 0.0
 
     def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
         request = self.request("timer", seconds=max(0.0, seconds))
         request.is_sleep, request.fire = is_sleep, fire
         request.is_expired = (seconds <= 0 or self._is_overdue) and not is_sleep
+        if self._is_overdue and seconds <= 0:
+            self._expired_waits.append(request)
         self._is_overdue = False
         self.ask(request)
         return request
@@ -267,7 +275,7 @@ class Sequencer:
         return False
 
     def _advance_live(self, executor: Executor) -> bool:
-        cancellation = self._cancellation
+        cancellation, expired = self._cancellation, self._expired_waits
         if cancellation is not None and not self.cancelled:
             starts = [] if cancellation in self._started else [cancellation]
         else:
@@ -275,13 +283,13 @@ class Sequencer:
         if starts and self.on_first_start is not None:
             self.on_first_start(self.marks)
             self.on_first_start = None
-        if (starts or self.marks) and executor.prepare(self.marks):
+        if (starts or self.marks or expired) and executor.prepare(self.marks, expired):
             refused = [not self._start(executor, request) for request in starts]
             if any(refused):
                 return True
         if not executor.commits_wait and self._release_io():
             return True
-        found = executor.next_result()
+        found = None if expired else executor.next_result()
         if found is None:
             return not executor.commits_wait and self._release_io()
         self._has_unrecorded_timeout |= found[1] is None and not found[0].is_sleep
