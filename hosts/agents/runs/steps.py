@@ -220,7 +220,8 @@ def patched(name: str) -> bool:
     """Choose between old and new code, so that a durable method can change while runs are open.
 
     Args:
-        name: The name of the change. A run always gets the same result for the same name.
+        name: The name of the change. Its result is recorded before the next step or wait starts,
+            and is the same in each replay from then on.
 
     Returns:
         False if the run had passed this point under code without this call, otherwise True.

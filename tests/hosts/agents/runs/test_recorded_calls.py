@@ -183,6 +183,41 @@ async def test_a_retry_sends_nothing_again_that_has_moved(kind):
         assert sorted(EVENTS) == ["bye", "bye", "ok", "x"]
 
 
+@pytest.mark.parametrize("kind", ["tell", "job", "named child"])
+async def test_a_retry_repeats_no_call_that_another_worker_makes_now(kind):
+    senders = []
+
+    async def connect(number):
+        await pause(1 if number == FAILING["ship"] else 2)
+
+    async def body(agent, worker):
+        items = iter(["tea"])
+
+        async def work(number):
+            await quorate.step(f"connect {number}", connect, number, undo=note)
+            for item in items:
+                senders.append(number)
+                if kind == "job":
+                    await agent.agents.queue("q").put(item, delivery="exactly_once")
+                elif kind == "tell":
+                    worker.options(delivery="exactly_once").tell.hear(item)
+                else:
+                    await worker.options(request_id=item).work(item)
+
+        await asyncio.gather(work(0), work(1))
+        await quorate.step("ship", note, "ship")
+
+    FAILING.update(ship=1)
+    async with family(body) as (_, host, run):
+        consumer = asyncio.create_task(host.queue("q").work(note))
+        assert await ended(run) == "failed"
+        await run.retry()
+        await run
+        await pause(1)
+        consumer.cancel()
+        assert (senders, EVENTS.count("tea")) == ([1, 0], 1)
+
+
 async def test_a_task_that_outlives_a_failed_body_starts_no_run():
     async def body(agent, worker):
         async def sibling():
