@@ -20,9 +20,9 @@ MUTANTS = virtual_mutants("agents")
 BELIEVES = ("still trusts lease",)
 KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "lease-ignored": (3, ("after it had acted under", "lease had ended")),
-    "commit-unfenced": (0, ("its current epoch is",)),
+    "commit-unfenced": (8, ("its current epoch is",)),
     "timer-unfenced": (3, ("lease had ended", "had reassigned the agent to")),
-    "message-unfenced": (156, ("from superseded sender",)),
+    "message-unfenced": (173, ("from superseded sender",)),
     "old-cache-served": (0, ("but its state machine has",)),
     "loser-erases-winner": (50, ("ended at",)),
     "reminder-not-settled": (0, ("was written to strong state",)),
@@ -30,12 +30,12 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "flush-left-out": (7, ("after message",)),
     "sent-again": (0, ("definitely failed", "was handled 2 times")),
     "lease-without-margin": (39, BELIEVES),
-    "lease-counted-from-the-answer": (14, BELIEVES),
+    "lease-counted-from-the-answer": (76, BELIEVES),
     "lease-not-begun-anew": (0, BELIEVES),
-    "old-expiry-counts": (20, BELIEVES),
+    "old-expiry-counts": (46, BELIEVES),
     "clock-sleeps-with-its-machine": (0, BELIEVES),
     "mailbox-handed-on-twice": (0, ("has already received later messages", "was handled 2 times")),
-    "mailbox-dropped": (0, ("messages are not handled",)),
+    "mailbox-dropped": (1, ("messages are not handled",)),
     "activated-before-the-bind": (0, ("acted under token", "assigned that epoch to")),
     "source-goes-on": (0, ("left this host while", "had reassigned the agent to")),
 }
