@@ -57,7 +57,7 @@ async def test_a_delayed_call_is_refused_only_if_overtaken(monkeypatch, route, i
         deliver = delay_envelopes(monkeypatch, "c", "a")
         first = asyncio.ensure_future(notebook.append("first"))
         await agents.move("notes", route[0])
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(0.1)  # tidy-ok: virtual time
         if is_overtaken:
             await notebook.append("second")
         for source, target in pairwise(route):
@@ -66,7 +66,7 @@ async def test_a_delayed_call_is_refused_only_if_overtaken(monkeypatch, route, i
                 engine.parts.restarts.restart(engine.live["notes"], "a test")
             else:
                 await agents.move("notes", target)
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(0.1)  # tidy-ok: virtual time
         deliver()
         await asyncio.wait([first])
         assert await notebook.read() == ["second" if is_overtaken else "first"]

@@ -132,7 +132,7 @@ async def test_a_timeout_around_real_io_does_not_take_the_result_of_a_later_slee
     async def body(_):
         async with asyncio.timeout(60):
             await real_io(2)
-        await asyncio.sleep(1)
+        await asyncio.sleep(1)  # tidy-ok: virtual time
         await fails_once("ship")
 
     assert await retried(body) == ["ship"]

@@ -99,12 +99,12 @@ async def test_a_turn_at_the_limit_wakes_for_the_other_owner(event: str, monkeyp
     async with VirtualCluster.local(2, **FAST) as cluster:
         place, peer = Place(cluster.hosts["a"]), Place(cluster.hosts["b"])
         agent = await place.open(await place.start("agent"))
-        await asyncio.sleep(3)
+        await asyncio.sleep(3)  # tidy-ok: virtual time
         monkeypatch.setattr(type(place.plane.replica.incoming), "_acked", lambda *_: None)
         for number in range(REDO_ENTRIES_MAX):
             await both(agent, number)
         turn = asyncio.create_task(both(agent, REDO_ENTRIES_MAX))
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(0.2)  # tidy-ok: virtual time
         assert place.plane._ack_waiters
         if event == "acknowledges":
             monkeypatch.undo()
@@ -112,6 +112,6 @@ async def test_a_turn_at_the_limit_wakes_for_the_other_owner(event: str, monkeyp
         else:  # only for the stores, so that the turn can commit
             monkeypatch.setattr(redo, "_may_close", lambda _: True)
             cluster.hosts["a"].runtime.stores.on_peer("b", up=False)
-        await asyncio.sleep(0.03)
+        await asyncio.sleep(0.03)  # tidy-ok: virtual time
         assert not place.plane._ack_waiters
         await turn
