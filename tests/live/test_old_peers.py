@@ -186,8 +186,8 @@ async def test_an_old_member_refuses_an_unknown_request_as_unsupported(trees, tm
 @pytest.mark.parametrize(
     ("name", "path"),
     [
-        ("NO_METHOD", "consistency/store/rpc.py"),
-        ("MALFORMED", "consistency/store/rpc.py"),
+        ("NO_METHOD", "consistency/store/forward.py"),
+        ("MALFORMED", "consistency/store/forward.py"),
         ("NO_CALL", "hosts/client/jobs.py"),
         ("NO_QUEUE_OPTION", "hosts/queues/checks.py"),
         ("NO_READ", "hosts/client/transport.py"),
