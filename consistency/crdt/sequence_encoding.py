@@ -171,12 +171,12 @@ def _read_group(group: list[Any], paths: list[Place]) -> Iterator[tuple[Place, A
         if at == 1:
             key = _unspaced(step)
         else:
-            step = natural(step, "the step of a key")
+            step = whole(step, "the step of a key", _SPACED_BITS_MAX)
             key += SPACE if step == 0 else 0 if step == SPACE else step
         seq += whole(group[at + 1], "the step of a seq", 64)
-        if seq < 1:
-            raise Malformed("the seq of an item must be 1 or more")
-        yield (*path, key, seq, 0), group[at + 2]
+        # After a merge, any item may start a group or follow any other, and must still decode.
+        whole(key, "the key of an item", _SPACED_BITS_MAX - 2)
+        yield (*path, key, natural(seq, "the seq of an item", 1), 0), group[at + 2]
 
 
 def _read_cell(item: Any, place: Place, actors: list[int]) -> Iterator[tuple[int, int, int, bytes]]:

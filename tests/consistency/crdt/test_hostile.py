@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorate.consistency.crdt import KINDS, decode, new
@@ -56,6 +56,7 @@ def spoil(wire: Any, rng: random.Random) -> Any:
 @pytest.mark.parametrize("kind", sorted(KINDS))
 @settings(max_examples=EXAMPLES, deadline=None, derandomize=not SOAK)
 @given(seed=st.integers(0, 2**32))
+@example(seed=4250069)  # merged, two keys of a sequence were too far apart to decode
 def test_spoilt_bytes_are_refused_or_are_a_crdt(kind: str, seed: int) -> None:
     rng = random.Random(seed)
     wire = loads(rng.choice(states(kind)))
