@@ -210,6 +210,10 @@ class _Counter(DotStore[Entry]):
     def version_of(self, payload: Entry) -> int | None:
         return payload[0]
 
+    def before_reset(self, payload: Entry) -> Entry | None:
+        last, total, floor_seq, _ = payload
+        return (last, total, 0, 0) if last == floor_seq else None
+
     def same_dot(self, actor: int, seq: int, mine: Entry, theirs: Entry) -> bool:
         if mine == theirs:
             return False

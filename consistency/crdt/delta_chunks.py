@@ -2,8 +2,9 @@
 
 A portion agrees with the full state on some dots and says nothing about the others. Portions may
 therefore be lost, duplicated or cut from successive states, and the receiver needs no reassembly.
-Unseen dots are sent before removals, so a re-added element is never missing in between. An
-interrupted transfer resumes from the receiver's causal context.
+Unseen dots are sent before removals, so a re-added element is never missing in between. A counter
+is removed from a map by a reset, so those resets come last too. An interrupted transfer resumes
+from the receiver's causal context.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.crdt.base import Crdt
+from quorate.consistency.crdt.counters import GCounter, PnCounter
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.maps import OrMap
 from quorate.consistency.versions.context import (
@@ -24,10 +26,9 @@ from quorate.consistency.versions.context import (
     without,
 )
 
-NEWS, GONE = 0, 1
 Place = tuple[int, int, int]
 """A cursor (phase, actor, seq). Everything up to it has been sent."""
-START: Final[Place] = (NEWS, 0, 0)
+START: Final[Place] = (0, 0, 0)
 NUMBER_BYTES: Final = 10
 """The maximum encoded size of a number, a string header or one end of an interval."""
 DOTS_MAX = 4096
@@ -67,15 +68,12 @@ def portion(
     larger. `seen` is the receiver's causal context, or None if the receiver has nothing.
     """
     cut = _ChunkBuilder(crdt, bytes_max, {} if seen is None else seen.spans)
-    phase, actor, seq = after
-    if phase == NEWS:
-        end = cut.walk(cut.notification, actor, seq)
-        cut.settle()
-        if end is not None:
-            return DeltaChunk(cut.part, (NEWS, *end))
-        actor = seq = 0
-    end = cut.walk(cut.gone, actor, seq) if seen is not None else None
-    return DeltaChunk(cut.part, None if end is None else (GONE, *end))
+    phases = (cut.updates,) if seen is None else (cut.updates, cut.gone, cut.resets)
+    (phase, actor, seq), end = after, None
+    while phase < len(phases) and (end := cut.walk(phases[phase], actor, seq)) is None:
+        phase, actor, seq = phase + 1, 0, 0
+    cut.settle()
+    return DeltaChunk(cut.part, None if end is None else (phase, *end))
 
 
 class _ChunkBuilder:
@@ -106,7 +104,7 @@ class _ChunkBuilder:
                     return one, end
         return None
 
-    def notification(self, actor: int, low: int) -> int | None:
+    def updates(self, actor: int, low: int, *, only_resets: bool = False) -> int | None:
         """Add the dots that the receiver has not seen, and mutable payloads that may be newer."""
         spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
         end: int | None = None
@@ -114,7 +112,8 @@ class _ChunkBuilder:
             payload = leaf.dots[actor][seq]
             version = leaf.version_of(payload)
             known = bool(seen) and inside(seen, seq)
-            if known and version is None:
+            before_reset = leaf.before_reset(payload) if known and path else None
+            if before_reset is None and (only_resets or (known and version is None)):
                 continue
             cost = _cost(path, payload)
             if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
@@ -122,12 +121,12 @@ class _ChunkBuilder:
                 break
             self._bytes += cost
             self._dots_left -= 1
-            self._put(path, leaf, actor, seq)
+            self._put(path, actor, seq, payload if only_resets else before_reset or payload)
             if version is not None:  # also include its dot and that of its last change
                 self._cover(actor, (seq - 1, seq))
                 self._cover(actor, (version - 1, version))
         high = spans[-1] if end is None else end
-        if low < high:
+        if low < high and not only_resets:
             self._cover(actor, without(common(spans, (low, high)), seen))
         return end
 
@@ -143,6 +142,11 @@ class _ChunkBuilder:
         self._bytes += len(included) * NUMBER_BYTES
         self._cover(actor, included)
         return included[-1] if len(included) < len(dead) else None
+
+    def resets(self, actor: int, low: int) -> int | None:
+        """Add the resets that `updates` held back. This last phase needs no other leaves."""
+        self._leaves = [leaf for leaf in self._leaves if isinstance(leaf[1], GCounter | PnCounter)]
+        return self.updates(actor, low, only_resets=True)
 
     def _alive(self, actor: int, low: int, skip: Spans = ()) -> Iterable[tuple[int, Leaf]]:
         """The actor's dots above `low`, in order, each with the leaf that has it. Dots in `skip`
@@ -168,14 +172,14 @@ class _ChunkBuilder:
             mine = self.part.context.spans
             mine[actor] = union(mine.get(actor, ()), spans)
 
-    def _put(self, path: Path, leaf: DotStore[Any], actor: int, seq: int) -> None:
+    def _put(self, path: Path, actor: int, seq: int, payload: Any) -> None:
         home = self.part
         for key, like in path:
             kinds = cast(OrMap, home).children.setdefault(key, {})
             home = kinds.get(like.code) or kinds.setdefault(
                 like.code, _like(like, self.part.context)
             )
-        cast("DotStore[Any]", home).put_dot(actor, seq, leaf.dots[actor][seq])
+        cast("DotStore[Any]", home).put_dot(actor, seq, payload)
 
 
 def _like(crdt: Crdt, context: CausalContext) -> Crdt:

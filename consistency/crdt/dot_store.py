@@ -51,6 +51,10 @@ class DotStore(Crdt, Generic[P]):
         """Return the sequence number of a mutable payload's last change, or None if immutable."""
         return None
 
+    def before_reset(self, payload: P) -> P | None:
+        """Return an earlier version of a payload that a reset hides, or None if it is visible."""
+        return None
+
     def same_dot(self, actor: int, seq: int, mine: P, theirs: P) -> bool:
         """Join the payloads of a dot that is live on both sides. Return whether ours changed."""
         return False

@@ -63,3 +63,16 @@ def test_injected_bug_known_elements_are_examined(monkeypatch):
         delta_chunks._ChunkBuilder, "_alive", lambda cut, *args, skip=(): alive(cut, *args)
     )
     assert most_visits(monkeypatch, "sequence", known=ELEMENTS - 10) > VISITS_MAX
+
+
+def test_a_counter_that_was_removed_and_incremented_stays_visible_during_a_transfer():
+    source, target = BY_KIND["or_map"](), BY_KIND["or_map"]()
+    target.merge(source.operate("update", ["k", "pn_counter", "increment", [4]], ACTOR, 1, 1))
+    source.operate("remove", ["k"], ACTOR + 1, 1, 2)
+    source.operate("update", ["k", "pn_counter", "increment", [1]], ACTOR + 1, 2, 3)
+    seen, after = target.context.copy(), delta_chunks.START
+    while after is not None:
+        part, after = delta_chunks.portion(source, 1, after=after, seen=seen)
+        target.merge(part)
+        assert "k" in target.value()
+    assert target.value() == {"k": 1}
