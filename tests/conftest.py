@@ -53,9 +53,10 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.skip(reason=f"slow: set QUORATE_SLOW_PART={part}"))
 
 
-def pytest_runtest_logstart():
+def pytest_runtest_protocol(item):
     # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
     # pile up. Freezing the survivors limits the next collection to one test's objects.
-    gc.collect()
-    gc.collect()  # the cleanup code of a coroutine can revive its cycle once
-    gc.freeze()
+    if item.get_closest_marker("computed"):
+        gc.collect()
+        gc.collect()  # the cleanup code of a coroutine can revive its cycle once
+        gc.freeze()
