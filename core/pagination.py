@@ -25,7 +25,7 @@ ROW_BYTES = 96
 """An upper bound on what a row's numbers and framing add to the size of its strings."""
 
 
-class Budget:
+class PageBudget:
     """The room that is left in a page. The first row always fits, so every list makes progress.
 
     Args:
@@ -63,7 +63,7 @@ def cut(
     Returns:
         The rows, and whether more follow.
     """
-    budget, taken = Budget(limit, bytes_max), list[T]()
+    budget, taken = PageBudget(limit, bytes_max), list[T]()
     for row in rows:
         if not budget.take(shown(row)):
             return taken, True

@@ -122,7 +122,7 @@ class MeteredCluster:
             try:
                 await work(self.host(host_id))
             except Exception as error:
-                self.world.on_trouble(host_id, f"{type(error).__name__}: {error}")
+                self.world.on_error(host_id, f"{type(error).__name__}: {error}")
             del running[host_id]
 
         for host_id in list(running):

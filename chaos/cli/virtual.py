@@ -176,7 +176,7 @@ class _Progress:
         self._live = sys.stderr.isatty()
         self._verdicts: Counter[str] = Counter()
         self._counts: Counter[str] = Counter()
-        self._troubles: Counter[str] = Counter()
+        self._faults: Counter[str] = Counter()
         self.reached: Counter[str] = Counter()
         self._virtual_s = self._processor_s = self._heal_s = 0.0
 
@@ -195,7 +195,7 @@ class _Progress:
         report = done.report
         self._verdicts[report.verdict] += 1
         self._counts.update(report.counts)
-        self._troubles.update(report.troubles)
+        self._faults.update(report.troubles)
         self.reached.update(report.coverage)
         self._virtual_s += report.virtual_s
         self._processor_s += done.processor_s
@@ -232,7 +232,7 @@ class _Progress:
             "virtual s": round(self._virtual_s),
             "processor s": round(self._processor_s, 1),
             "virtual s a processor s": round(self._virtual_s / max(self._processor_s, 0.001), 1),
-            "troubles": " ".join(f"{name} {n}" for name, n in sorted(self._troubles.items())),
+            "troubles": " ".join(f"{name} {n}" for name, n in sorted(self._faults.items())),
         }
 
 
@@ -263,7 +263,7 @@ def replay_command(task: BatchOptions, seed: int) -> str:
 def _explain(task: BatchOptions, report: Report) -> None:
     """Print a failure, reduced to the fewest faults that reproduce it."""
     options = task.options(report.seed)
-    planned = len(options.troubles)
+    planned = len(options.faults)
     if report.verdict != "broken" or planned == 0:
         _print_report(task, report)
         return

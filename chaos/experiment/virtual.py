@@ -92,7 +92,7 @@ class _Subject(WorkloadSubject):
         if world.findings:
             return
         incarnation = self._outside
-        loop = IncarnationLoop(incarnation, lambda text: world.on_trouble("the timeline", text))
+        loop = IncarnationLoop(incarnation, lambda text: world.on_error("the timeline", text))
         timeline = self._run.begin(self)
         task = loop.create_task(timeline.run(experiment.timeline, experiment.duration_s))
         try:

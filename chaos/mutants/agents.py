@@ -8,7 +8,7 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import (
     TELLERS,
-    Live,
+    LiveTest,
     live_only,
     mutant,
 )
@@ -46,14 +46,14 @@ WAITS_S = 0.02
 # --- single activation ----------------------------------------------------------------------------
 
 
-class LeaseIgnored(HostLease):
+class NonExpiringHostLease(HostLease):
     """A host keeps running agents until it is told that its lease has expired."""
 
     def valid(self) -> bool:
         return self.lease != 0
 
 
-class Unfenced(AgentCommit):
+class UnfencedCommit(AgentCommit):
     """A commit is accepted from any epoch."""
 
     __slots__ = ()
@@ -65,7 +65,7 @@ class Unfenced(AgentCommit):
         return super().commit([*command[:3], fence[0], *command[4:]])
 
 
-class TimersAnyhow(Timers):
+class UnfencedTimers(Timers):
     """A timer fires even if the host's lease has expired."""
 
     def _fire(self, timer: Timer) -> None:
@@ -76,7 +76,7 @@ class TimersAnyhow(Timers):
             self.end(timer)
 
 
-class NeverSettled(Reminders):
+class UnsettledReminders(Reminders):
     """A reminder's turn does not mark the reminder as done."""
 
     async def _run(self, delivery: Delivery, agent: Any) -> None:
@@ -93,7 +93,7 @@ def no_margin(ttl_s: float) -> float:
     return 0.0
 
 
-class CountsFromTheAnswer(HostLease):
+class ReplyTimedLease(HostLease):
     """The holder times its lease from the reply instead of from the request."""
 
     def _confirm(self, sent_at: float) -> None:
@@ -122,7 +122,7 @@ def expire_without_a_majority(self: Any) -> None:
 # --- names ----------------------------------------------------------------------------------------
 
 
-class OldCache(Directory):
+class StaleDirectory(Directory):
     """Cached lookups are never invalidated."""
 
     def on_changes(self, changes: Iterable[Change]) -> None:
@@ -131,7 +131,7 @@ class OldCache(Directory):
         self._cache.update(kept)
 
 
-class StopsAnybody(Bindings):
+class UnfencedBindings(Bindings):
     """Cleaning up a failed start stops the agent, even if it is a newer incarnation."""
 
     async def stop(self, name: str, *, epoch: int = 0, life: int = 0, **more: Any) -> int:
@@ -141,14 +141,14 @@ class StopsAnybody(Bindings):
 # --- messages -------------------------------------------------------------------------------------
 
 
-class HearsTheDead(Inbox):
+class UnfencedInbox(Inbox):
     """Messages from a superseded activation are accepted."""
 
     def _is_over(self, name: str, epoch: int) -> bool:
         return False
 
 
-class TakesAllBehind(Inbox):
+class GapIgnoringInbox(Inbox):
     """Messages that follow a returned message are still accepted."""
 
     def _give_back(self, origin: str, parts: Any, error: Any) -> None:
@@ -156,7 +156,7 @@ class TakesAllBehind(Inbox):
         self._given_back.clear()
 
 
-class FlushesNothing(MessageRouter):
+class UnflushedRouter(MessageRouter):
     """Messages take the new route before the old one is flushed."""
 
     async def _flush(self, target: str, hold: HeldMessages) -> bool:
@@ -165,7 +165,7 @@ class FlushesNothing(MessageRouter):
         return False
 
 
-class SendsAgain(Calls):
+class ResendingCalls(Calls):
     """Messages that may have been handled are resent when the link breaks."""
 
     def on_peer_down(self, peer: str) -> None:
@@ -175,7 +175,7 @@ class SendsAgain(Calls):
         super().on_peer_down(peer)
 
 
-class HearsAgain(Inbox):
+class NonDeduplicatingInbox(Inbox):
     """Does not deduplicate received messages."""
 
     def _take(self, origin: str, parts: wire.Envelope, peer: str, hops: int) -> None:
@@ -189,7 +189,7 @@ def _nothing() -> None:
     return None
 
 
-class SendsTwice(Outbox):
+class DuplicatingOutbox(Outbox):
     """Sometimes sends an agent message twice."""
 
     def add(self, peer: str, envelope: wire.Envelope, unsent: Unsent = _nothing) -> None:
@@ -198,7 +198,7 @@ class SendsTwice(Outbox):
             super().add(peer, list(envelope), unsent)
 
 
-class Overtaken(Outbox):
+class ReorderingOutbox(Outbox):
     """Sometimes delays an agent message so that later ones overtake it."""
 
     def __init__(self, world: AgentContext, speaks: Callable[[str], int]) -> None:
@@ -217,21 +217,21 @@ class Overtaken(Outbox):
 # --- moves ----------------------------------------------------------------------------------------
 
 
-class HandsOnTwice(Inbox):
+class DoubleForwardingInbox(Inbox):
     """Pending messages are forwarded to the new host twice."""
 
     def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
         super().hand_on(former, record, [*messages, *messages])
 
 
-class HandsOnNothing(Inbox):
+class DroppingInbox(Inbox):
     """Pending messages are dropped."""
 
     def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
         super().hand_on(former, record, [])
 
 
-class ActivatesEarly(MigrationTarget):
+class PrematureTarget(MigrationTarget):
     """The target activates the agent on receiving its checkpoint, before the move is committed."""
 
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
@@ -244,7 +244,7 @@ class ActivatesEarly(MigrationTarget):
         return done
 
 
-class StaysUnasked(MigrationSource):
+class ResumingSource(MigrationSource):
     """The source resumes the agent once the target has the checkpoint."""
 
     async def _bind(self, record: AgentRecord, row: HostRow, until: float) -> AgentRecord:
@@ -274,9 +274,9 @@ _mutant = partial(mutant, "agents")
 MUTANTS = (
     _mutant(
         "lease-ignored",
-        (components, "HostLease", LeaseIgnored),
+        (components, "HostLease", NonExpiringHostLease),
         world=PAUSES,
-        live=Live(
+        live=LiveTest(
             "a host keeps running its agents after its lease has expired",
             TELLERS,
             "pause",
@@ -284,19 +284,21 @@ MUTANTS = (
             name="agents-lease-ignored",
         ),
     ),
-    _mutant("commit-unfenced", (machine, "AgentCommit", Unfenced), world=PAUSES),
+    _mutant("commit-unfenced", (machine, "AgentCommit", UnfencedCommit), world=PAUSES),
     _mutant(
         "timer-unfenced",
-        (components, "Timers", TimersAnyhow),
+        (components, "Timers", UnfencedTimers),
         world={**PAUSES, "lasting": 0.6, "eager": True},
     ),
     _mutant(
-        "reminder-not-settled", (components, "Reminders", NeverSettled), world={"lasting": 0.1}
+        "reminder-not-settled",
+        (components, "Reminders", UnsettledReminders),
+        world={"lasting": 0.1},
     ),
-    _mutant("old-cache-served", (components, "Directory", OldCache)),
+    _mutant("old-cache-served", (components, "Directory", StaleDirectory)),
     _mutant(
         "loser-erases-winner",
-        (components, "Bindings", StopsAnybody),
+        (components, "Bindings", UnfencedBindings),
         world={
             **PAUSES,
             "kinds": ("pause",),
@@ -305,12 +307,12 @@ MUTANTS = (
             "start_fails": 1.0,
         },
     ),
-    _mutant("message-unfenced", (components, "Inbox", HearsTheDead), world=PAUSES),
-    _mutant("order-not-kept-behind", (components, "Inbox", TakesAllBehind)),
+    _mutant("message-unfenced", (components, "Inbox", UnfencedInbox), world=PAUSES),
+    _mutant("order-not-kept-behind", (components, "Inbox", GapIgnoringInbox)),
     _mutant(
         "flush-left-out",
-        (calls, "MessageRouter", FlushesNothing),
-        live=Live(
+        (calls, "MessageRouter", UnflushedRouter),
+        live=LiveTest(
             "messages go to an agent's new host before the old route is flushed",
             "queue",
             "agent-moves",
@@ -320,8 +322,8 @@ MUTANTS = (
     ),
     _mutant(
         "sent-again",
-        (components, "Calls", SendsAgain),
-        live=Live(
+        (components, "Calls", ResendingCalls),
+        live=LiveTest(
             "messages that may have been handled are resent when a link breaks",
             "queue",
             "reset",
@@ -332,7 +334,7 @@ MUTANTS = (
     _mutant("lease-without-margin", (host_lease, "margin_s", no_margin), world=DRIFTING),
     _mutant(
         "lease-counted-from-the-answer",
-        (components, "HostLease", CountsFromTheAnswer),
+        (components, "HostLease", ReplyTimedLease),
         world={**DRIFTING, "kinds": ("slow", "pause"), "per_s": 2.0},
     ),
     _mutant(
@@ -348,24 +350,24 @@ MUTANTS = (
     ),
     _mutant(
         "mailbox-handed-on-twice",
-        (components, "Inbox", HandsOnTwice),
+        (components, "Inbox", DoubleForwardingInbox),
         world=MANY,
-        live=Live(
+        live=LiveTest(
             "pending messages are forwarded twice to an agent's new host",
             "queue",
             "agent-moves",
             ("handled-twice",),
         ),
     ),
-    _mutant("mailbox-dropped", (components, "Inbox", HandsOnNothing), world=MANY),
+    _mutant("mailbox-dropped", (components, "Inbox", DroppingInbox), world=MANY),
     _mutant(
-        "activated-before-the-bind", (components, "MigrationTarget", ActivatesEarly), world=MANY
+        "activated-before-the-bind", (components, "MigrationTarget", PrematureTarget), world=MANY
     ),
-    _mutant("source-goes-on", (components, "MigrationSource", StaysUnasked), world=MANY),
+    _mutant("source-goes-on", (components, "MigrationSource", ResumingSource), world=MANY),
     live_only(
         "agent-epoch-not-checked",
-        (components, "HostLease", LeaseIgnored),
-        (machine, "AgentCommit", Unfenced),
+        (components, "HostLease", NonExpiringHostLease),
+        (machine, "AgentCommit", UnfencedCommit),
         bug="a host ignores its lease, and the group does not check the epoch of its commits",
         workload=TELLERS,
         nemesis="pause",
@@ -373,16 +375,16 @@ MUTANTS = (
     ),
     live_only(
         "agent-messages-heard-twice",
-        (components, "Outbox", SendsTwice),
-        (components, "Inbox", HearsAgain),
+        (components, "Outbox", DuplicatingOutbox),
+        (components, "Inbox", NonDeduplicatingInbox),
         bug="messages are sometimes sent twice, and are not deduplicated",
         workload="queue",
         finds=("handled-twice",),
     ),
     live_only(
         "agent-order-not-kept",
-        (components, "Outbox", Overtaken),
-        (components, "Inbox", HearsAgain),
+        (components, "Outbox", ReorderingOutbox),
+        (components, "Inbox", NonDeduplicatingInbox),
         bug="a message is sometimes overtaken by later ones, and is still accepted",
         workload="queue",
         finds=("out-of-order",),

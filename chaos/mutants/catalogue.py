@@ -20,14 +20,14 @@ from quorate.chaos.mutants import (
     stores,
     topics,
 )
-from quorate.chaos.mutants.mutant import Live, Mutant
+from quorate.chaos.mutants.mutant import LiveTest, Mutant
 from quorate.core.errors import UsageError
 
 _MODULES = (raft, machine, coordination, stores, agents, messages, topics, jobs, runs, attempts)
 _PORTABLE = (*(mutant for module in _MODULES for mutant in module.MUTANTS), *programs.MUTANTS)
 """The bugs that patch only the product."""
 
-LIVE_MUTANTS: dict[str, tuple[Mutant, Live]] = {
+LIVE_MUTANTS: dict[str, tuple[Mutant, LiveTest]] = {
     mutant.live.name or mutant.name: (mutant, mutant.live) for mutant in _PORTABLE if mutant.live
 }
 """The bugs for `quorate chaos run`, each with its test."""
@@ -53,7 +53,7 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     ]
 
 
-def live_mutant(name: str) -> tuple[Mutant, Live]:
+def live_mutant(name: str) -> tuple[Mutant, LiveTest]:
     """Return a bug for real processes, and the test that must detect it.
 
     Args:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Any
 
-from quorate.chaos.mutants.mutant import HOLDING, Live, live_only, mutant
+from quorate.chaos.mutants.mutant import HOLDING, LiveTest, live_only, mutant
 from quorate.core.errors import Unavailable
 from quorate.core.group import barriers, lease_keeper, leases
 from quorate.core.group.coordination_rows import Row
@@ -22,7 +22,7 @@ EARLY_RATIO = 0.5
 _waiting_in = barriers.waiting_in
 
 
-class HeldForEver(LeaseValidity):
+class NonExpiringValidity(LeaseValidity):
     """The holder considers its lease valid until the group reports that it has expired."""
 
     __slots__ = ()
@@ -31,7 +31,7 @@ class HeldForEver(LeaseValidity):
         return not self.lost
 
 
-class EndsEarly(LeaseClock):
+class EarlyExpiryClock(LeaseClock):
     """The leader expires leases before their TTL has passed."""
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class EndsEarly(LeaseClock):
         self._stretch = EARLY_RATIO
 
 
-class HelpsItself(local_quota.LocalQuota):
+class SelfGrantedQuota(local_quota.LocalQuota):
     """A host that cannot reach the group grants itself a third of the limit."""
 
     async def _fetch(self) -> None:
@@ -50,7 +50,7 @@ class HelpsItself(local_quota.LocalQuota):
             raise
 
 
-class TrustsItsFirstRead(ledger.Ledger):
+class UncheckedLedger(ledger.Ledger):
     """A written slice is not checked against slices that were written concurrently."""
 
     def ahead(self, part: str) -> int:
@@ -62,7 +62,7 @@ def counts_from_its_write(per_s: float, open_for_s: float) -> float:
     return per_s
 
 
-class OneShort(barriers.Barrier):
+class MiscountingBarrier(barriers.Barrier):
     """The last waiting party is counted twice."""
 
     def _full_rounds(self, waiting: list[tuple[str, Row]]) -> list[tuple[str, Row]]:
@@ -88,28 +88,30 @@ MUTANTS = (
     mutant(
         "limits",
         "limit-spent-in-a-cut",
-        (guards, "LocalQuota", HelpsItself),
+        (guards, "LocalQuota", SelfGrantedQuota),
         world=CUTS,
-        live=Live(
+        live=LiveTest(
             "a partitioned host grants itself a third of the limit",
             "limits",
             "isolate",
             ("limit-exceeded",),
         ),
     ),
-    mutant("limits", "slice-not-confirmed", (local_quota, "Ledger", TrustsItsFirstRead)),
+    mutant("limits", "slice-not-confirmed", (local_quota, "Ledger", UncheckedLedger)),
     mutant("limits", "slice-forgotten-early", (ledger, "ttl_s", counts_from_its_write)),
     mutant(
         "barriers",
         "barrier-one-short",
-        (interface, "Barrier", OneShort),
-        live=Live("a barrier counts its last party twice", "barriers", "none", ("passed-early",)),
+        (interface, "Barrier", MiscountingBarrier),
+        live=LiveTest(
+            "a barrier counts its last party twice", "barriers", "none", ("passed-early",)
+        ),
     ),
     mutant("barriers", "party-in-two-rounds", (barriers, "waiting_in", with_those_who_passed)),
     mutant("sharing", "reader-beside-a-writer", (locks, "holding", by_own_slots)),
     live_only(
         "lease-kept-beyond-its-end",
-        (leases, "LeaseValidity", HeldForEver),
+        (leases, "LeaseValidity", NonExpiringValidity),
         bug="a holder trusts its lease until the group reports that it has expired",
         workload=HOLDING,
         nemesis="isolate",
@@ -117,7 +119,7 @@ MUTANTS = (
     ),
     live_only(
         "lease-ended-early",
-        (lease_keeper, "LeaseClock", EndsEarly),
+        (lease_keeper, "LeaseClock", EarlyExpiryClock),
         bug="the leader expires leases early",
         workload=HOLDING,
         nemesis="isolate",

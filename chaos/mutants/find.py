@@ -19,7 +19,7 @@ from typing import Any
 from quorate.chaos.live.runner import runner
 from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.mutants.catalogue import LIVE_MUTANTS, live_mutant
-from quorate.chaos.mutants.mutant import Live
+from quorate.chaos.mutants.mutant import LiveTest
 from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.verdict import Anomaly
 
@@ -52,7 +52,7 @@ class Detection:
         return self.verdict == "broken" and self.known
 
 
-async def detect(name: str, test: Live, *, seed: int, seconds: float, folder: str) -> Detection:
+async def detect(name: str, test: LiveTest, *, seed: int, seconds: float, folder: str) -> Detection:
     """Run one test with the injected bug."""
     options = RunOptions(
         workload=test.workload,
@@ -68,7 +68,7 @@ async def detect(name: str, test: Live, *, seed: int, seconds: float, folder: st
     return evaluated(name, test, seed, await runner.run(options))
 
 
-def evaluated(name: str, test: Live, seed: int, result: RunResult) -> Detection:
+def evaluated(name: str, test: LiveTest, seed: int, result: RunResult) -> Detection:
     """Summarize whether and how a test detected the bug."""
     anomalies = [anomaly for verdict in result.verdicts for anomaly in verdict.anomalies]
     known = [one for one in anomalies if is_known(test, one)]
@@ -87,7 +87,7 @@ def evaluated(name: str, test: Live, seed: int, result: RunResult) -> Detection:
     )
 
 
-def is_known(test: Live, anomaly: Anomaly) -> bool:
+def is_known(test: LiveTest, anomaly: Anomaly) -> bool:
     """Return whether the anomaly is one that the bug should cause."""
     text = f"{anomaly.kind}: {anomaly.text}"
     return any(word in text for word in test.finds)

@@ -26,7 +26,7 @@ def accepts_any_token(row: JobRow, token: int, verb: str) -> bool:
     return row.status == "running"
 
 
-class PutsAgain(machine_jobs.JobApplier):
+class NonDeduplicatingApplier(machine_jobs.JobApplier):
     """Reusing the ID of a finished job creates a new job."""
 
     def put(self, command: list[Any]) -> Result:
@@ -39,7 +39,7 @@ class PutsAgain(machine_jobs.JobApplier):
         return super().put(command)
 
 
-class PutsHopefully(Jobs):
+class UnconfirmedPuts(Jobs):
     """A failed put is acknowledged."""
 
     async def put(self, left_s: float, queue: str, id_: str, data: bytes, options: Any) -> Any:
@@ -47,14 +47,14 @@ class PutsHopefully(Jobs):
             return await super().put(left_s, queue, id_, data, options)
 
 
-class NeverRunsOut(maintenance.TakeExpiry):
+class DisabledExpiry(maintenance.TakeExpiry):
     """A job is never taken back from a dead worker."""
 
     def run_out(self, writes: Writes) -> list[Running]:
         return []
 
 
-class RaisesKeyLimit(machine_jobs.JobApplier):
+class OffByOneKeyLimit(machine_jobs.JobApplier):
     """The limit per key is one too high."""
 
     def set_rules(self, command: list[Any]) -> Result:
@@ -64,7 +64,7 @@ class RaisesKeyLimit(machine_jobs.JobApplier):
         return super().set_rules([*command[:3], given])
 
 
-class DropsDeadline(Jobs):
+class JobsWithoutDeadline(Jobs):
     """A job is stored without its deadline."""
 
     async def put(
@@ -73,7 +73,7 @@ class DropsDeadline(Jobs):
         return await super().put(left_s, queue, id_, data, options._replace(expires_s=None))
 
 
-class PutsManyHopefully(Jobs):
+class UnconfirmedBulkPuts(Jobs):
     """A failed bulk put is acknowledged."""
 
     async def put_many(
@@ -96,12 +96,12 @@ _mutant = partial(mutant, "jobs")
 
 MUTANTS: tuple[Mutant, ...] = (
     _mutant("job-unfenced", (JobRow, "accepts", accepts_any_token)),
-    _mutant("job-id-forgotten", (machine, "JobApplier", PutsAgain)),
-    _mutant("job-acknowledged-unsure", (runtime, "Jobs", PutsHopefully)),
-    _mutant("take-never-runs-out", (maintenance, "TakeExpiry", NeverRunsOut)),
-    _mutant("job-key-limit-exceeded", (machine, "JobApplier", RaisesKeyLimit)),
+    _mutant("job-id-forgotten", (machine, "JobApplier", NonDeduplicatingApplier)),
+    _mutant("job-acknowledged-unsure", (runtime, "Jobs", UnconfirmedPuts)),
+    _mutant("take-never-runs-out", (maintenance, "TakeExpiry", DisabledExpiry)),
+    _mutant("job-key-limit-exceeded", (machine, "JobApplier", OffByOneKeyLimit)),
     _mutant("job-overtakes-retry", (job_queue.Queue, "update_holder", holds_no_key)),
-    _mutant("job-deadline-dropped", (runtime, "Jobs", DropsDeadline)),
-    _mutant("jobs-acknowledged-unsure", (runtime, "Jobs", PutsManyHopefully)),
+    _mutant("job-deadline-dropped", (runtime, "Jobs", JobsWithoutDeadline)),
+    _mutant("jobs-acknowledged-unsure", (runtime, "Jobs", UnconfirmedBulkPuts)),
     _mutant("job-leaves-before-commit", (queue, "committing_turn", finds_no_turn)),
 )

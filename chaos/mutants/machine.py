@@ -53,7 +53,7 @@ class UnsavedSessions(Sessions):
             session.dirty = False
 
 
-class SwapsAnyway(KvSpace):
+class UnconditionalSwap(KvSpace):
     """Compare-and-set does not compare."""
 
     __slots__ = ()
@@ -109,7 +109,7 @@ class SameToken(LockTable):
         super()._granted(name, line)
 
 
-class GrantsTwice(LockTable):
+class DoubleGrantingLocks(LockTable):
     """Grants a held lock to the next caller as well."""
 
     __slots__ = ()
@@ -154,7 +154,7 @@ MUTANTS = (
     ),
     live_only(
         "cas-does-not-compare",
-        (machine, "KvSpace", SwapsAnyway),
+        (machine, "KvSpace", UnconditionalSwap),
         bug="compare-and-set writes without comparing",
         workload="register",
         finds=STALE,
@@ -182,7 +182,7 @@ MUTANTS = (
     ),
     live_only(
         "lock-granted-twice",
-        (machine, "LockTable", GrantsTwice),
+        (machine, "LockTable", DoubleGrantingLocks),
         bug="a held lock is also granted to the next caller, with the same token",
         workload="locks",
         finds=("token", "two"),

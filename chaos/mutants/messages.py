@@ -24,7 +24,7 @@ from quorate.hosts.model.durable_message import target_of
 from quorate.hosts.model.turn import Turn, current_turn
 
 
-class ForgetsOnMoves(StoredResults):
+class ForgetfulResults(StoredResults):
     """An agent forgets its answered request IDs when it moves."""
 
     __slots__ = ()
@@ -33,7 +33,7 @@ class ForgetsOnMoves(StoredResults):
         return super()._key(f"{self._progress.holder.epoch} {id_}")
 
 
-class SendsEarly(GuaranteedSender):
+class UncommittedSender(GuaranteedSender):
     """A message is sent immediately, even if its turn is rolled back."""
 
     def _with_commit(
@@ -47,7 +47,7 @@ class SendsEarly(GuaranteedSender):
         self._context.loop.create_task(alone.commit(self._group.clock.monotonic() + 5, []))
 
 
-class SettlesLater(DurableMessages):
+class NonAtomicMessages(DurableMessages):
     """A message is marked as handled in a separate commit, after its turn."""
 
     async def _run(self, delivery: Delivery, agent: Any) -> None:
@@ -66,19 +66,19 @@ class SettlesLater(DurableMessages):
         )
 
 
-class NoLines(DurableMessages):
+class UnorderedMessages(DurableMessages):
     """Every message is delivered immediately, ignoring its sender's order."""
 
-    def on_applied(self, changes: Iterable[Change], told: Sequence[str]) -> None:
+    def on_applied(self, changes: Iterable[Change], keys: Sequence[str]) -> None:
         super().on_applied(changes, ())
-        for key in told:
+        for key in keys:
             record = self._group.machine.agent(target_of(key))
             if record is not None and self._this_host.placed_here(record):
                 self.schedule.add(record.name, key, 0)
                 self._check_soon()
 
 
-class ForgetsAttempts(OutcomeTracker):
+class LastOutcomeTracker(OutcomeTracker):
     """A call reports the outcome of its last attempt only."""
 
     __slots__ = ()
@@ -94,9 +94,11 @@ FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 _mutant = partial(mutant, "messages")
 
 MUTANTS = (
-    _mutant("request-forgotten-on-moves", (commit, "StoredResults", ForgetsOnMoves), world=FEW),
-    _mutant("told-before-the-commit", (calls, "GuaranteedSender", SendsEarly), world=FEW),
-    _mutant("told-and-settled-later", (components, "DurableMessages", SettlesLater), world=FEW),
-    _mutant("told-all-at-once", (components, "DurableMessages", NoLines), world=FEW),
-    _mutant("last-attempt-decides", (retries, "OutcomeTracker", ForgetsAttempts), world=FEW),
+    _mutant("request-forgotten-on-moves", (commit, "StoredResults", ForgetfulResults), world=FEW),
+    _mutant("told-before-the-commit", (calls, "GuaranteedSender", UncommittedSender), world=FEW),
+    _mutant(
+        "told-and-settled-later", (components, "DurableMessages", NonAtomicMessages), world=FEW
+    ),
+    _mutant("told-all-at-once", (components, "DurableMessages", UnorderedMessages), world=FEW),
+    _mutant("last-attempt-decides", (retries, "OutcomeTracker", LastOutcomeTracker), world=FEW),
 )

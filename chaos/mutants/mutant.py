@@ -28,7 +28,7 @@ LOST_WRITE = (*STALE, "lost-write", "phantom-read")
 
 
 @dataclass(frozen=True, slots=True)
-class Live:
+class LiveTest:
     """The test on real processes that must detect a bug.
 
     Attributes:
@@ -65,7 +65,7 @@ class Mutant:
     subject: str
     changes: tuple[Change, ...]
     world: Mapping[str, Any] = field(default_factory=dict[str, Any])
-    live: Live | None = None
+    live: LiveTest | None = None
     promise: str | None = None
 
     def injected(self) -> AbstractContextManager[None]:
@@ -78,7 +78,7 @@ def mutant(
     name: str,
     *changes: Change,
     world: Mapping[str, Any] | None = None,
-    live: Live | None = None,
+    live: LiveTest | None = None,
     promise: str | None = None,
 ) -> Mutant:
     """Declare a bug that the simulator's `subject` must detect. See `Mutant` for the arguments."""
@@ -95,5 +95,5 @@ def live_only(
     settings: Mapping[str, Any] | None = None,
 ) -> Mutant:
     """Declare a bug that only a test on real processes must detect. `bug` describes it."""
-    test = Live(bug, workload, nemesis, finds, settings or {})
+    test = LiveTest(bug, workload, nemesis, finds, settings or {})
     return Mutant(name, NO_SUBJECT, changes, live=test)

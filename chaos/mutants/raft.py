@@ -64,7 +64,7 @@ class SnapshotMessageCommits(RaftDriver):
                 node.journal.setRaftCommitIndex(index)
 
 
-class TruncatesWithoutConflict(Follower):
+class TruncatingFollower(Follower):
     """S2: everything after the previous entry is deleted, whether it conflicts or not."""
 
     def _merge(self, previous: int, entries: list[WireEntry]) -> int:
@@ -99,7 +99,7 @@ class ManyChangesAtOnce(Membership):
         return True
 
 
-class AsksNobody(RaftDriver):
+class UnconfirmedReads(RaftDriver):
     """S11: a host that considers itself leader answers reads without confirming a quorum."""
 
     def read_index(self, done: OnReadPoint) -> None:
@@ -109,21 +109,21 @@ class AsksNobody(RaftDriver):
             super().read_index(done)
 
 
-class NeverDoubts(Leadership):
+class NoCheckQuorum(Leadership):
     """A leader does not step down when it loses its quorum."""
 
     def _check_quorum(self, now: float) -> None:
         return
 
 
-class SkipsPreVote(Elections):
+class NoPreVote(Elections):
     """S11: a host starts a new term without waiting for pre-votes."""
 
     def _count_pre_votes(self) -> None:
         self._campaign()
 
 
-class BelievesAnybody(RaftNode):
+class NoMembershipCheck(RaftNode):
     """S12: messages from non-members are accepted, and their votes count."""
 
     def receive(self, peer: str, message: Message) -> None:
@@ -135,7 +135,7 @@ class BelievesAnybody(RaftNode):
         return len(voters) >= self.configuration.quorum
 
 
-class LastAnswerWins(Progress):
+class HintIgnoringProgress(Progress):
     """S17: after a rejection the leader ignores the follower's hint, and never makes progress."""
 
     def on_rejected(self, rejected: int, hint: int) -> bool:
@@ -146,18 +146,18 @@ class LastAnswerWins(Progress):
         return True
 
 
-class LivelocksOnConflict(Leadership):
-    """S17: see `LastAnswerWins`."""
+class LivelockedLeader(Leadership):
+    """S17: see `HintIgnoringProgress`."""
 
     def _track(self, peer: str, now: float) -> None:
         super()._track(peer, now)
         known = self.progress[peer]
-        self.progress[peer] = LastAnswerWins(
+        self.progress[peer] = HintIgnoringProgress(
             next=known.next, heard_at=known.heard_at, connected=known.connected
         )
 
 
-class AcknowledgesFailedSnapshots(SnapshotReceiver):
+class UncheckedReceiver(SnapshotReceiver):
     """S10: a snapshot that cannot be loaded is logged and acknowledged."""
 
     def _prepared(
@@ -170,17 +170,15 @@ class AcknowledgesFailedSnapshots(SnapshotReceiver):
         self._answer(snapshot, "installed", snapshot.size)
 
 
-class FailedSnapshotsCount(RaftDriver):
-    """S10: see `AcknowledgesFailedSnapshots`."""
+class UncheckedSnapshots(RaftDriver):
+    """S10: see `UncheckedReceiver`."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        self.receiver = AcknowledgesFailedSnapshots(
-            self.node, self.state, self._net.send, self._install
-        )
+        self.receiver = UncheckedReceiver(self.node, self.state, self._net.send, self._install)
 
 
-class FloodsWhileExporting(SnapshotSender):
+class FloodingSender(SnapshotSender):
     """S16: while a snapshot is made, the leader sends waiting followers messages in a busy loop."""
 
     driver: RaftDriver
@@ -194,20 +192,20 @@ class FloodsWhileExporting(SnapshotSender):
             self.driver.wake()
 
 
-class Floods(RaftDriver):
-    """S16: see `FloodsWhileExporting`."""
+class FloodingDriver(RaftDriver):
+    """S16: see `FloodingSender`."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         net = self._net
-        sender = FloodsWhileExporting(
+        sender = FloodingSender(
             self.node, self.state, lambda peer, message: net.send(peer, message, bulk=True)
         )
         sender.driver = self
         self.sender = sender
 
 
-class CountsWhatIsNotOnDisk(Leadership):
+class UnsyncedLeader(Leadership):
     """L1: the leader counts itself towards the quorum before its own disk write has finished."""
 
     def commit_by_majority(self) -> None:
@@ -225,21 +223,21 @@ def any_folder_counts(_: Configuration, host_id: str, folder: str) -> bool:
     return True
 
 
-class ReadsWhatIsHere(RaftDriver):
+class LocalReads(RaftDriver):
     """Every host answers reads from what it has applied."""
 
     def read_index(self, done: OnReadPoint) -> None:
         done(self.node.applied_index, None)
 
 
-class CommitsAlone(Leadership):
+class CommitWithoutQuorum(Leadership):
     """The leader commits an entry once it is on its own disk."""
 
     def commit_by_majority(self) -> None:
         self._commit_up_to(self._node.journal.durable_last)
 
 
-class ForgetsTheVote(Elections):
+class DoubleVoting(Elections):
     """A host grants its vote to every candidate of a term."""
 
     def on_pre_vote(self, peer: str, message: Message) -> None:
@@ -349,7 +347,7 @@ MUTANTS = (
         with_driver(SnapshotMessageCommits),
         world={"kinds": ("island", "compact"), "seconds": 15.0},
     ),
-    _mutant("S2", with_part(TruncatesWithoutConflict)),
+    _mutant("S2", with_part(TruncatingFollower)),
     _mutant(
         "S3",
         with_part(AcksWithoutTerm),
@@ -358,18 +356,18 @@ MUTANTS = (
     _mutant("S4", with_part(ManyChangesAtOnce), world={"kinds": ("lonely_changes",)}),
     _mutant(
         "S10",
-        with_driver(FailedSnapshotsCount),
+        with_driver(UncheckedSnapshots),
         world={"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
     ),
-    _mutant("S11", with_part(NeverDoubts), with_part(SkipsPreVote), with_driver(AsksNobody)),
+    _mutant("S11", with_part(NoCheckQuorum), with_part(NoPreVote), with_driver(UnconfirmedReads)),
     _mutant(
         "S12",
-        (driver, "RaftNode", BelievesAnybody),
+        (driver, "RaftNode", NoMembershipCheck),
         world={"kinds": ("forge", "kill_leader"), "all_kinds": True},
     ),
-    _mutant("S16", with_driver(Floods)),
-    _mutant("S17", with_part(LivelocksOnConflict)),
-    _mutant("L1", with_part(CountsWhatIsNotOnDisk), world={"kinds": ("slow_disk",)}),
+    _mutant("S16", with_driver(FloodingDriver)),
+    _mutant("S17", with_part(LivelockedLeader)),
+    _mutant("L1", with_part(UnsyncedLeader), world={"kinds": ("slow_disk",)}),
     _mutant(
         "F1",
         (Configuration, "names", any_folder_counts),
@@ -383,8 +381,8 @@ MUTANTS = (
     _mutant("S9-retries", (submitter, "Proposer", BlindlyRetryingProposer)),
     live_only(
         "deposed-leader-reads",
-        with_part(NeverDoubts),
-        with_driver(AsksNobody),
+        with_part(NoCheckQuorum),
+        with_driver(UnconfirmedReads),
         bug="a leader answers reads without confirming a quorum, and never steps down",
         workload="register",
         nemesis="isolate-leader",
@@ -392,7 +390,7 @@ MUTANTS = (
     ),
     live_only(
         "reads-what-is-here",
-        with_driver(ReadsWhatIsHere),
+        with_driver(LocalReads),
         bug="every host answers linearizable reads from what it has applied",
         workload="register",
         nemesis="slow",
@@ -400,7 +398,7 @@ MUTANTS = (
     ),
     live_only(
         "commits-alone",
-        with_part(CommitsAlone),
+        with_part(CommitWithoutQuorum),
         bug="the leader commits entries that are only on its own disk",
         workload="register",
         nemesis="isolate-leader",
@@ -408,7 +406,7 @@ MUTANTS = (
     ),
     live_only(
         "forgets-the-vote",
-        with_part(ForgetsTheVote),
+        with_part(DoubleVoting),
         bug="a host votes for two candidates in one term",
         workload="register",
         nemesis="slow+isolate-leader",

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (
-    Live,
+    LiveTest,
     mutant,
 )
 from quorate.core.machine import commands
@@ -20,14 +20,14 @@ from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.model.stored_values import encoded
 
 
-class BeginsUnsure(StepRunner):
+class LeaseIgnoringRunner(StepRunner):
     """A step starts even though another host may own the agent."""
 
-    async def _until_sure(self) -> None:
+    async def _wait_for_ownership(self) -> None:
         self._check_here()
 
 
-class KeepsUnfenced(Journal):
+class UnfencedJournal(Journal):
     """A host that has lost the agent still records step results."""
 
     async def keep(self, namespace: str, key: str, data: bytes | None) -> None:
@@ -39,7 +39,7 @@ class KeepsUnfenced(Journal):
         await shield(Retry(20).call(lambda: group.propose(command, len(data), None)))
 
 
-class KeepsFirst(StepRunner):
+class NonAtomicRunner(StepRunner):
     """A step's result is committed before its writes."""
 
     async def _in_turn(self, job: RunningStep) -> StepRow:
@@ -52,7 +52,7 @@ class KeepsFirst(StepRunner):
         return row
 
 
-class ForgetsOnMoves(Journal):
+class FirstStepJournal(Journal):
     """The next host sees only the first step."""
 
     def __init__(self, bindings: Any, activation: Any, id_: str) -> None:
@@ -61,7 +61,7 @@ class ForgetsOnMoves(Journal):
             del self.steps[name]
 
 
-class ForgetsTheLast(Journal):
+class TruncatedJournal(Journal):
     """The next host does not see the step that ended last."""
 
     def __init__(self, bindings: Any, activation: Any, id_: str) -> None:
@@ -70,24 +70,24 @@ class ForgetsTheLast(Journal):
             del self.steps[max(self.steps, key=lambda name: self.steps[name].number)]
 
 
-class StaysBehind(execution.RunExecution):
+class OrphanedExecution(execution.RunExecution):
     """A run continues on the host that its agent has left."""
 
     def leave(self) -> None:
         return
 
 
-class BeginsAnywhere(StepRunner):
+class UnfencedRunner(StepRunner):
     """A step does not check whether its agent is on this host."""
 
-    async def _until_sure(self) -> None:
+    async def _wait_for_ownership(self) -> None:
         return
 
 
 TWO_HOSTS = (
-    (local_runs, "RunExecution", StaysBehind),
-    (execution, "StepRunner", BeginsAnywhere),
-    (local_runs, "Journal", KeepsUnfenced),
+    (local_runs, "RunExecution", OrphanedExecution),
+    (execution, "StepRunner", UnfencedRunner),
+    (local_runs, "Journal", UnfencedJournal),
 )
 ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
 """Faults under which hosts lose their leases but keep running."""
@@ -96,24 +96,24 @@ ALONE: dict[str, Any] = {"kinds": ("isolate",), "per_s": 1.0, "hosts": 3}
 _mutant = partial(mutant, "runs")
 
 MUTANTS = (
-    _mutant("step-begun-unsure", (execution, "StepRunner", BeginsUnsure), world=ALONE),
-    _mutant("result-unfenced", (local_runs, "Journal", KeepsUnfenced), world=ALONE),
+    _mutant("step-begun-unsure", (execution, "StepRunner", LeaseIgnoringRunner), world=ALONE),
+    _mutant("result-unfenced", (local_runs, "Journal", UnfencedJournal), world=ALONE),
     _mutant("two-hosts-on-one-run", *TWO_HOSTS),
     _mutant(
         "result-before-its-writes",
-        (execution, "StepRunner", KeepsFirst),
-        live=Live(
+        (execution, "StepRunner", NonAtomicRunner),
+        live=LiveTest(
             "the result of a step is committed before what the step wrote",
             "runs",
             "agent-moves",
             ("recorded the wrong steps",),
         ),
     ),
-    _mutant("steps-forgotten", (local_runs, "Journal", ForgetsOnMoves)),
+    _mutant("steps-forgotten", (local_runs, "Journal", FirstStepJournal)),
     _mutant(
         "last-step-forgotten",
-        (local_runs, "Journal", ForgetsTheLast),
-        live=Live(
+        (local_runs, "Journal", TruncatedJournal),
+        live=LiveTest(
             "the next host of a run does not see the step that ended last",
             "runs",
             "kill",

@@ -44,7 +44,7 @@ from quorate.core.wire.send_queues import SendQueues
 # --- the disks of the Raft group ------------------------------------------------------------------
 
 
-class ThrowsItsJournalAway(VirtualFolder):
+class JournalDiscardingFolder(VirtualFolder):
     """S6: a restart keeps the journal only if it begins exactly where the state ends; otherwise
     everything after the state is deleted, acknowledged or not."""
 
@@ -87,7 +87,7 @@ class SnapshotsInMemory(StateAdapter):
         done(None)
 
 
-class CopiesKeepTheirVote(Journal):
+class TrustedStaleJournal(Journal):
     """F2: an older copy of a data folder is trusted like the folder that it replaced."""
 
     def set_doubt(self, why: str) -> None:
@@ -108,7 +108,7 @@ class RaisingState(StateAdapter):
         return results
 
 
-class AppliesAgain(RaftDriver):
+class ReapplyingDriver(RaftDriver):
     """S5: such an exception is logged, and the entry is applied again in the next turn."""
 
     def _apply(self) -> None:
@@ -121,7 +121,7 @@ class AppliesAgain(RaftDriver):
 # --- links ----------------------------------------------------------------------------------------
 
 
-class WrongLastLanes(SendQueues):
+class MisframingQueues(SendQueues):
     """S13: the last chunk is identified by the wrong length, so a message can have two ends."""
 
     def _piece(self, long: Any) -> bytes:
@@ -243,10 +243,10 @@ def keeps_its_actor(disk: MachineDisk, rng: Any) -> None:
 _mutant = partial(mutant, "group")
 
 MUTANTS = (
-    _mutant("S5", with_driver(AppliesAgain), (disk, "StateAdapter", RaisingState)),
+    _mutant("S5", with_driver(ReapplyingDriver), (disk, "StateAdapter", RaisingState)),
     _mutant(
         "F2",
-        (disk, "Journal", CopiesKeepTheirVote),
+        (disk, "Journal", TrustedStaleJournal),
         world={
             "kinds": ("put_back", "isolate_leader", "kill"),
             "all_kinds": True,
@@ -255,10 +255,10 @@ MUTANTS = (
             "seconds": 15.0,
         },
     ),
-    _mutant("S6", (machine, "VirtualFolder", ThrowsItsJournalAway)),
+    _mutant("S6", (machine, "VirtualFolder", JournalDiscardingFolder)),
     _mutant("S7", (disk, "Journal", UnboundedCommit)),
     _mutant("S8", (disk, "StateAdapter", SnapshotsInMemory)),
-    _mutant("S13", (network, "SendQueues", WrongLastLanes)),
+    _mutant("S13", (network, "SendQueues", MisframingQueues)),
     _mutant("S14", (Link, "on_room", forget_to_flush)),
     _mutant(
         "S15", (commands, "encode_batch", encode_newer), (machine, "VirtualFolder", MixedVersions)

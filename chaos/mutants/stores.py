@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.mutants.mutant import REMOVING, Live, live_only, mutant
+from quorate.chaos.mutants.mutant import REMOVING, LiveTest, live_only, mutant
 from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
@@ -66,7 +66,7 @@ def fresh_by_heartbeat(freshness: Any, hosts: Iterable[str]) -> float:
     return max(known, default=freshness._now())
 
 
-class AlwaysFresh(Freshness):
+class UnboundedStaleness(Freshness):
     """Considers the local replica fresh enough for every bound."""
 
     def fresh_at(self, hosts: Iterable[str]) -> float:
@@ -150,14 +150,14 @@ def unmarked(replica: StoreReplica, **options: Any) -> None:
     init_replica(replica, **options)
 
 
-class ForgetsTheAbsent(UpdateSender):
+class SenderWithoutCatchUp(UpdateSender):
     """Assumes that a reconnecting host has the updates that it missed."""
 
     def on_hello(self, host: str, has: Vector, parts: Vector) -> None:
         super().on_hello(host, {**has, **self._heads()}, parts)
 
 
-class SkipsSome(UpdateSender):
+class LossySender(UpdateSender):
     """Omits the updates from every twentieth message."""
 
     _count = 0
@@ -313,7 +313,7 @@ MUTANTS = (
     _mutant(
         "no-read-your-writes",
         (StoreReplica, "covers", covers_anything),
-        live=Live(
+        live=LiveTest(
             "a host answers session reads locally, ignoring the session token",
             "sessions",
             "halves",
@@ -325,7 +325,7 @@ MUTANTS = (
         "token-ignored-on-forward",
         (StoreRpc, "read", forgetful_read),
         world={"hosts": 5, **CUT_OFF},
-        live=Live(
+        live=LiveTest(
             "a read that is forwarded to an owner does not carry the session token",
             "sessions",
             "halves",
@@ -376,7 +376,7 @@ MUTANTS = (
     mutant("mixed", "ownership-union", (StoreParts, "__init__", ready_under_any_count)),
     live_only(
         "bounded-without-a-bound",
-        (components, "Freshness", AlwaysFresh),
+        (components, "Freshness", UnboundedStaleness),
         bug="a bounded read ignores its staleness bound",
         workload="staleness",
         nemesis="halves",
@@ -384,7 +384,7 @@ MUTANTS = (
     ),
     live_only(
         "hint-dropped",
-        (components, "UpdateSender", ForgetsTheAbsent),
+        (components, "UpdateSender", SenderWithoutCatchUp),
         (UpdateReceiver, "_take", takes_gaps),
         bug="updates that a host missed while unreachable are never sent, and it ignores the gap",
         workload="sessions",
@@ -393,7 +393,7 @@ MUTANTS = (
     ),
     live_only(
         "updates-skipped",
-        (components, "UpdateSender", SkipsSome),
+        (components, "UpdateSender", LossySender),
         (UpdateReceiver, "_take", takes_gaps),
         bug="every twentieth replication message is empty, and the receiver ignores the gap",
         workload="sessions",

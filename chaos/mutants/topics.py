@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from quorate.chaos.mutants.messages import SettlesLater
+from quorate.chaos.mutants.messages import NonAtomicMessages
 from quorate.chaos.mutants.mutant import (
-    Live,
+    LiveTest,
     mutant,
 )
 from quorate.hosts.agents import components
@@ -28,7 +28,7 @@ class ShortCursor(Reader):
         return super().cursor.partition(".")[0]
 
 
-class Skips(Reader):
+class SkippingReader(Reader):
     """A watch with a pattern jumps to the end of the log after its first message."""
 
     def _next_placed(self, log: Log) -> Row | None:
@@ -38,21 +38,21 @@ class Skips(Reader):
         return row
 
 
-class Forgets(UnsequencedMessages):
+class ForgottenMessages(UnsequencedMessages):
     """A starting host ignores pending messages in its store, and those of other hosts."""
 
     def on_stores_opened(self) -> None:
         return None
 
 
-class DoneWhenLeft(Member):
+class PrematureAckMember(Member):
     """A message counts as done when its consumer leaves the loop."""
 
     def leave(self) -> None:
         self.finish()
 
 
-class LeavesEarly(Publisher):
+class UncommittedPublisher(Publisher):
     """A message is published immediately, even if its turn is rolled back."""
 
     def _open_turn(self) -> None:
@@ -69,16 +69,18 @@ MUTANTS = (
     _mutant("topic-cursor-too-short", (topics, "Reader", ShortCursor), world=SHORT),
     _mutant(
         "topic-watch-skips",
-        (topics, "Reader", Skips),
+        (topics, "Reader", SkippingReader),
         world=SHORT,
-        live=Live("a watch jumps to the end", "topics", "none", ("missed what",)),
+        live=LiveTest("a watch jumps to the end", "topics", "none", ("missed what",)),
     ),
-    _mutant("topic-forgotten-at-start", (topics, "UnsequencedMessages", Forgets), world=KILLS),
+    _mutant(
+        "topic-forgotten-at-start", (topics, "UnsequencedMessages", ForgottenMessages), world=KILLS
+    ),
     _mutant(
         "topic-done-when-left",
-        (topics, "Member", DoneWhenLeft),
+        (topics, "Member", PrematureAckMember),
         world=SHORT,
-        live=Live(
+        live=LiveTest(
             "a message that its consumer abandons counts as done",
             "topics",
             "none",
@@ -87,9 +89,9 @@ MUTANTS = (
     ),
     _mutant(
         "topic-before-the-commit",
-        (topics, "Publisher", LeavesEarly),
+        (topics, "Publisher", UncommittedPublisher),
         world=SHORT,
-        live=Live("a turn publishes before it commits", "topics", "none", ("rolled",)),
+        live=LiveTest("a turn publishes before it commits", "topics", "none", ("rolled",)),
     ),
-    _mutant("topic-settled-later", (components, "DurableMessages", SettlesLater), world=KILLS),
+    _mutant("topic-settled-later", (components, "DurableMessages", NonAtomicMessages), world=KILLS),
 )

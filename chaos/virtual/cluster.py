@@ -76,7 +76,7 @@ class SharedLoop(IncarnationLoop):
         self.incarnation = Process(
             world.queue, MachineClock(world.queue, skew_s=0, rate=1), clock_offset_s=0
         )
-        super().__init__(self.incarnation, lambda text: world.on_trouble("somebody", text))
+        super().__init__(self.incarnation, lambda text: world.on_error("somebody", text))
         self.world = world
         self._uncaught: BaseException | None = None
         self._leftovers = GeneratorTracker()
@@ -281,13 +281,13 @@ class VirtualCluster(Cluster):
         count: The number of hosts, from 1 to 7.
         settings: Keyword arguments for every `Host`.
         seed: Determines all random choices of the simulation.
-        trouble: The faults that the nemesis injects, such as `"kills,cuts"`. None by default.
+        nemesis: The faults that the nemesis injects, such as `"kills,cuts"`. None by default.
         per_s: The average number of faults per virtual second. Defaults to 0.5.
         loop: An existing simulated event loop to run on. By default, a new one is created.
 
     Raises:
         ConfigError: `count` or `per_s` is out of range.
-        UsageError: `trouble` names an unknown fault.
+        UsageError: `nemesis` names an unknown fault.
 
     Example:
         ```python
@@ -307,7 +307,7 @@ class VirtualCluster(Cluster):
         settings: dict[str, Any],
         *,
         seed: int,
-        trouble: str | Sequence[str] = (),
+        nemesis: str | Sequence[str] = (),
         per_s: float = PER_S,
         loop: SharedLoop | None = None,
     ) -> None:
@@ -326,11 +326,11 @@ class VirtualCluster(Cluster):
         self._settings = settings
         for host_id in world.machines:
             self._machine(host_id)
-        kinds = possible(kinds_of(trouble), count)
-        troubles = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
+        kinds = possible(kinds_of(nemesis), count)
+        schedule = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
         self.nemesis = _Nemesis(
             world,
-            troubles,
+            schedule,
             FAULTS,
             on_start=lambda _: None,
             on_kill=lambda _: None,

@@ -64,7 +64,7 @@ def draw(
     return Options(
         seed=seed,
         subjects=subjects,
-        troubles=plan(seed, chosen, per_s or often, seconds),
+        faults=plan(seed, chosen, per_s or often, seconds),
         seconds=seconds,
         hosts=hosts or count,
         weather=weather,

@@ -38,7 +38,7 @@ AHEAD_S_MAX = 1.0
 class MachineListener(Protocol):
     """Receives the errors and stops of a machine's host."""
 
-    def on_trouble(self, host_id: str, text: str) -> None: ...
+    def on_error(self, host_id: str, text: str) -> None: ...
     def on_stopped(self, machine: Machine, error: Exception) -> None: ...
 
 
@@ -122,7 +122,7 @@ class Machine:
             self._queue, self.hardware, clock_offset_s=self.rng.uniform(0, 1000)
         )
         self.loop = IncarnationLoop(
-            incarnation, lambda text: self._notification.on_trouble(self.id, text)
+            incarnation, lambda text: self._notification.on_error(self.id, text)
         )
         self._loops.append(self.loop)
         host = Host(self.id, data=PLACE / self.id, **self.settings, **self.next_start)
@@ -151,7 +151,7 @@ class Machine:
             self._notification.on_stopped(self, error)
             return
         except Exception as error:
-            self._notification.on_trouble(self.id, f"cannot start: {type(error).__name__}: {error}")
+            self._notification.on_error(self.id, f"cannot start: {type(error).__name__}: {error}")
             return
         self.next_start = {}
         failure = await host.wait_stopped()

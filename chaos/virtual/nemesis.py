@@ -32,12 +32,12 @@ OnDisk = Literal["wiped", "copied", "put back"]
 def plan(seed: object, kinds: Sequence[str], per_s: float, seconds: float) -> tuple[FaultSpec, ...]:
     """Draw a fault schedule that lasts `seconds`, with about `per_s` faults per second."""
     rng = random.Random(f"nemesis {seed}")
-    troubles: list[FaultSpec] = []
+    faults: list[FaultSpec] = []
     at_s = rng.expovariate(per_s)
     while at_s < seconds and kinds:
-        troubles.append(FaultSpec(at_s, rng.choice(kinds), rng.getrandbits(32)))
+        faults.append(FaultSpec(at_s, rng.choice(kinds), rng.getrandbits(32)))
         at_s += rng.expovariate(per_s)
-    return tuple(troubles)
+    return tuple(faults)
 
 
 class Nemesis:
@@ -46,14 +46,14 @@ class Nemesis:
     def __init__(
         self,
         world: World,
-        troubles: Sequence[FaultSpec],
+        faults: Sequence[FaultSpec],
         kinds: Mapping[str, Kind],
         *,
         on_start: Callable[[Machine], object],
         on_kill: Callable[[Machine], object],
         on_disk: Callable[[Machine, OnDisk], object],
     ) -> None:
-        self.world, self._troubles, self._kinds = world, troubles, kinds
+        self.world, self._faults, self._kinds = world, faults, kinds
         self._on_start, self._on_kill, self._on_disk = on_start, on_kill, on_disk
         self.on_new_group: list[Callable[[], object]] = []
         """Called when a recovery or a restore replaces the group."""
@@ -66,13 +66,13 @@ class Nemesis:
 
     def begin(self) -> None:
         """Start the schedule."""
-        for trouble in self._troubles:
-            self.world.queue.after(trouble.at_s, lambda trouble=trouble: self._strike(trouble))
+        for fault in self._faults:
+            self.world.queue.after(fault.at_s, lambda fault=fault: self._strike(fault))
 
-    def _strike(self, trouble: FaultSpec) -> None:
+    def _strike(self, fault: FaultSpec) -> None:
         if not self.over:
-            self.counts[trouble.kind] = self.counts.get(trouble.kind, 0) + 1
-            self._kinds[trouble.kind](self, random.Random(trouble.dice))
+            self.counts[fault.kind] = self.counts.get(fault.kind, 0) + 1
+            self._kinds[fault.kind](self, random.Random(fault.dice))
 
     def calm(self) -> None:
         """Stop injecting faults, and repair all active ones."""

@@ -15,11 +15,11 @@ SECONDS = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """All parameters of one run. `troubles` is the fault schedule; `settings` go to every host."""
+    """All parameters of one run. `faults` is the fault schedule; `settings` go to every host."""
 
     seed: int
     subjects: tuple[str, ...]
-    troubles: tuple[FaultSpec, ...]
+    faults: tuple[FaultSpec, ...]
     seconds: float = SECONDS
     hosts: int = 3
     weather: LinkProfile = field(default_factory=LinkProfile)

@@ -107,10 +107,10 @@ class Run:
             for machine in self.world.machines.values():
                 machine.settings.update(subject.settings())
         self.operator = Operator(self.world)
-        own = {word: kind for subject in self.subjects for word, kind in subject.troubles.items()}
+        own = {name: kind for part in self.subjects for name, kind in part.fault_kinds.items()}
         self.nemesis = Nemesis(
             self.world,
-            options.troubles,
+            options.faults,
             {**ROLLBACKS, **kinds, **self.operator.kinds, **own},
             on_start=self._on_start,
             on_kill=self._on_kill,

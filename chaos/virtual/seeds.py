@@ -83,12 +83,12 @@ class BatchOptions:
         if partitions.PARTITIONS in options.subjects:
             options = partitions.extended(options)
         planned = [one for name in options.subjects for one in subject_of(name).planned(options)]
-        in_order = sorted((*options.troubles, *planned), key=lambda trouble: trouble.at_s)
-        options = replace(options, troubles=tuple(in_order))
+        in_order = sorted((*options.faults, *planned), key=lambda fault: fault.at_s)
+        options = replace(options, faults=tuple(in_order))
         if self.only is None:
             return options
-        troubles = tuple(options.troubles[at] for at in self.only if at < len(options.troubles))
-        return replace(options, troubles=troubles)
+        faults = tuple(options.faults[at] for at in self.only if at < len(options.faults))
+        return replace(options, faults=faults)
 
     def run(self, options: Options, echo: Callable[[str], object] | None = None) -> Report:
         """Execute one run, with the injected bug if there is one."""

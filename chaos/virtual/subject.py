@@ -58,8 +58,8 @@ class Subject:
 
     name = ""
     kinds: tuple[str, ...] = tuple(USUAL)
-    """The kinds of fault to draw from: those in `faults.py`, `membership.py` and `troubles`."""
-    troubles: Mapping[str, Kind] = {}
+    """The kinds of fault to draw from: those in `faults.py`, `membership.py` and `fault_kinds`."""
+    fault_kinds: Mapping[str, Kind] = {}
     """Faults that are specific to this subject, by name."""
 
     def __init__(self, world: World, options: Options) -> None:

@@ -61,8 +61,8 @@ class VirtualRun(RunningCluster):
     begins_with_test = False
 
     def __init__(self, count: int, settings: dict[str, Any], *, seed: int) -> None:
-        trouble, per_s = settings.pop("nemesis", ()), settings.pop("per_s", PER_S)
-        cluster = VirtualCluster(count, settings, seed=seed, trouble=trouble, per_s=per_s)
+        nemesis, per_s = settings.pop("nemesis", ()), settings.pop("per_s", PER_S)
+        cluster = VirtualCluster(count, settings, seed=seed, nemesis=nemesis, per_s=per_s)
         if not has_time_machine():
             warnings.warn(MISSING, stacklevel=1)
         super().__init__(cluster.loop, cluster)
@@ -70,7 +70,7 @@ class VirtualRun(RunningCluster):
         self._guard = InvariantChecker(cluster.world)
         self._began = self._calmed = self._is_recovering = False
         self._runs = 0
-        self.faults = Injection(cluster, kinds_of(trouble), per_s, self._programs.is_used)
+        self.faults = Injection(cluster, kinds_of(nemesis), per_s, self._programs.is_used)
         self.without_faults: list[str] = []
         """A warning for each `run` that got no fault, unless it passed `faults=False`."""
         self.adds_note = True

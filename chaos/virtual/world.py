@@ -128,7 +128,7 @@ class World:
         """Count a rare situation (see coverage.py)."""
         self.coverage[situation] += 1
 
-    def on_trouble(self, host_id: str, text: str) -> None:
+    def on_error(self, host_id: str, text: str) -> None:
         self.find(f"{host_id}: {text}")
 
     def on_stopped(self, machine: Machine, error: Exception) -> None:

@@ -15,9 +15,9 @@ from quorate.consistency.cache.cache_lookup import CacheLookup
 from quorate.consistency.cache.records import (
     ENTRY_MARK,
     FLIGHT_MARK,
+    ComputeFailure,
     DependencyVersion,
     Entry,
-    Failure,
     Flight,
     encode_entry,
     encode_failure,
@@ -115,7 +115,7 @@ class CacheCommands:
         ]
         return await self._do(compares, then, len(encoded))
 
-    async def fail(self, key: str, flight_revision: int, failure: Failure) -> Applied:
+    async def fail(self, key: str, flight_revision: int, failure: ComputeFailure) -> Applied:
         """Report a failure to the waiting callers, without caching it."""
         encoded = encode_failure(failure)
         then = [

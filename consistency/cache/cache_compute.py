@@ -15,7 +15,13 @@ from quorate.consistency.cache.cache_commands import Applied, CacheCommands
 from quorate.consistency.cache.cache_lookup import CacheLookup, CacheReader
 from quorate.consistency.cache.dependencies import StoreKeyDependencies
 from quorate.consistency.cache.options import CacheOptions, DependencyKey
-from quorate.consistency.cache.records import DependencyVersion, Entry, Failure, Flight, describe
+from quorate.consistency.cache.records import (
+    ComputeFailure,
+    DependencyVersion,
+    Entry,
+    Flight,
+    describe,
+)
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, QuorateError, Unavailable
 from quorate.core.group.cancel_scope import CancelScope
@@ -167,7 +173,7 @@ class CacheComputations:
                 entry = self._entry(encoded, plan.error_ttl_s, 0.0, seen, failed=True)
                 done = await self.flights.land(key, started.revision, entry)
             else:
-                failure = Failure(flight.id, kind, text)
+                failure = ComputeFailure(flight.id, kind, text)
                 done = await self.flights.fail(key, started.revision, failure)
         except Unavailable:
             return False

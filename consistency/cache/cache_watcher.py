@@ -17,8 +17,8 @@ from quorate.consistency.cache.records import (
     ENTRY_MARK,
     FLIGHT_MARK,
     ComputationFailed,
+    ComputeFailure,
     Entry,
-    Failure,
     Flight,
 )
 from quorate.core.errors import Compacted, QuorateError, Stopped
@@ -155,7 +155,7 @@ class CacheWatcher:
             self._on_flight(key, record, event.revision)
 
     def _on_flight(self, key: str, record: object, revision: int) -> None:
-        if isinstance(record, Failure):
+        if isinstance(record, ComputeFailure):
             self._tell(key, ComputationFailed(record.kind, record.text), revision)
         elif isinstance(record, Flight):
             self._tell(key, None, revision)  # taken over

@@ -70,7 +70,7 @@ class Flight(NamedTuple):
     host: str
 
 
-class Failure(NamedTuple):
+class ComputeFailure(NamedTuple):
     """The error of a computation. Waiting callers receive it, but it is not cached."""
 
     flight: bytes
@@ -87,11 +87,11 @@ def encode_flight(flight: Flight) -> bytes:
     return codec.dumps([FORMAT, "f", *flight])
 
 
-def encode_failure(failure: Failure) -> bytes:
+def encode_failure(failure: ComputeFailure) -> bytes:
     return codec.dumps([FORMAT, "x", *failure])
 
 
-def decode(value: Any) -> Entry | Flight | Failure | None:
+def decode(value: Any) -> Entry | Flight | ComputeFailure | None:
     """Parse a record from a decoded value, or return None."""
     if not isinstance(value, list):
         return None
@@ -104,7 +104,7 @@ def decode(value: Any) -> Entry | Flight | Failure | None:
         if row[1] == "f":
             id_, host = row[2:]
             return Flight(id_, host) if isinstance(id_, bytes) else None
-        return Failure(*row[2:]) if row[1] == "x" else None
+        return ComputeFailure(*row[2:]) if row[1] == "x" else None
     except (IndexError, TypeError, ValueError):
         return None
 
@@ -119,7 +119,7 @@ def _entry(row: list[Any]) -> Entry | None:
     )
 
 
-def decode_bytes(data: bytes) -> Entry | Flight | Failure | None:
+def decode_bytes(data: bytes) -> Entry | Flight | ComputeFailure | None:
     """Parse a record from stored bytes, or return None."""
     try:
         return decode(codec.decode_value(data))

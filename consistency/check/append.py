@@ -323,7 +323,7 @@ def _smallest(operations: Sequence[Operation], anomaly: Anomaly) -> list[Operati
     for some in (set(anomaly.operations) | witnesses, set(operations[:PROJECTED_OPERATIONS_MAX])):
         start = sorted(some, key=lambda op: op.invoked)
         if fails(start):
-            return project(shrink.minimise(start, fails, shrink.Budget(TRIES_MAX)))
+            return project(shrink.minimise(start, fails, shrink.ShrinkBudget(TRIES_MAX)))
     return list(anomaly.operations)
 
 

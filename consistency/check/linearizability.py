@@ -96,7 +96,7 @@ def _lying(model: Model, operations: Sequence[Operation]) -> list[Operation]:
 
     if not fails(operations):
         return list(operations)
-    return shrink.minimise(operations, fails, shrink.Budget(LYING_TRIES_MAX))
+    return shrink.minimise(operations, fails, shrink.ShrinkBudget(LYING_TRIES_MAX))
 
 
 def _refuted(name: str, compiled: Compiled, found: Search, example: Sequence[Operation]) -> Anomaly:
@@ -121,7 +121,7 @@ def smallest(model: Model, operations: Sequence[Operation]) -> list[Operation]:
 
     Both steps preserve linearizability, so shrinking cannot create a false counterexample.
     """
-    tries = shrink.Budget()
+    tries = shrink.ShrinkBudget()
     ends = sorted({op.ended for op in operations if op.ended != NEVER})
     at = shrink.first_failing(
         -1, len(ends) - 1, lambda n: refutes(model, cut(operations, ends[n] + 1)), tries
@@ -137,7 +137,10 @@ def smallest(model: Model, operations: Sequence[Operation]) -> list[Operation]:
 
 
 def _without(
-    model: Model, operations: list[Operation], groups: list[list[Operation]], tries: shrink.Budget
+    model: Model,
+    operations: list[Operation],
+    groups: list[list[Operation]],
+    tries: shrink.ShrinkBudget,
 ) -> list[Operation]:
     """Remove as many groups as possible while the history remains non-linearizable."""
     grouped = {op.id for group in groups for op in group}

@@ -108,4 +108,4 @@ def _shown(
         return example
     if len(history.operations) > SHRUNK_OPERATIONS_MAX or not fails(history.operations):
         return example
-    return history.only(shrink.minimise(history.operations, fails, shrink.Budget(TRIES_MAX)))
+    return history.only(shrink.minimise(history.operations, fails, shrink.ShrinkBudget(TRIES_MAX)))

@@ -13,7 +13,7 @@ T = TypeVar("T")
 TRIES_MAX = 600
 
 
-class Budget:
+class ShrinkBudget:
     """The remaining number of attempts of a shrinker."""
 
     __slots__ = ("left",)
@@ -27,13 +27,13 @@ class Budget:
 
 
 def minimise(
-    parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: Budget | None = None
+    parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: ShrinkBudget | None = None
 ) -> list[T]:
     """Return a failing subsequence of `parts`, which must itself fail.
 
     If the budget suffices, no single part can be removed from the result.
     """
-    tries = tries or Budget()
+    tries = tries or ShrinkBudget()
     kept = list(parts)
     size = max(1, len(kept) // 2)
     while kept:
@@ -54,7 +54,7 @@ def minimise(
     return kept
 
 
-def first_failing(low: int, high: int, fails: Callable[[int], bool], tries: Budget) -> int:
+def first_failing(low: int, high: int, fails: Callable[[int], bool], tries: ShrinkBudget) -> int:
     """Bisect for the lowest failing number in (low, high], given that `high` fails.
 
     If the budget runs out, the result still fails but may not be the lowest.

@@ -19,7 +19,7 @@ from quorate.core.errors import Unreadable
 from quorate.core.group.group import Group
 
 
-class BasePort:
+class BaseLogPort:
     """The part of `LogPort` that the logs of stores and of agents share."""
 
     def __init__(self, plane: StoreContext, store: str, group: Group) -> None:
@@ -43,7 +43,7 @@ class BasePort:
         return self._plane.listen(self.store, prefix, listener)
 
 
-class StorePort(BasePort):
+class StorePort(BaseLogPort):
     """Adapts a store and its keyspace to `LogPort`."""
 
     def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:

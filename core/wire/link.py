@@ -226,7 +226,7 @@ class Link:
             except (OSError, ProtocolError, ValueError) as error:
                 self._set_problem(str(error) or type(error).__name__)
                 if isinstance(error.__cause__, ssl.SSLError):
-                    self.on_trouble(str(error))
+                    self.on_error(str(error))
             if self.up_since_s and self._shared.clock.monotonic() - self.up_since_s > STEADY_S:
                 self._attempt = 0
             self.up_since_s = 0.0
@@ -307,7 +307,7 @@ class Link:
         """Mark the link as down immediately, without waiting for its task to run."""
         self._go_down()
 
-    def on_trouble(self, text: str) -> None:
+    def on_error(self, text: str) -> None:
         """Report a problem that needs an operator."""
         self._on_problem(self.peer, text)
 

@@ -161,7 +161,7 @@ class Owner(Protocol):
     def on_pause(self) -> None: ...
     def on_resume(self) -> None: ...
     def on_lost(self) -> None: ...
-    def on_trouble(self, text: str) -> None: ...
+    def on_error(self, text: str) -> None: ...
 
 
 class OutboundConnection(asyncio.Protocol):
@@ -224,7 +224,7 @@ class OutboundConnection(asyncio.Protocol):
         if self._notices > NOTICES_MAX:
             raise ProtocolError(f"more than {NOTICES_MAX} notices on one connection")
         code, text = decode_reason(payload)
-        self._link.on_trouble(f"{self._link.peer} reports: {text} ({code})")
+        self._link.on_error(f"{self._link.peer} reports: {text} ({code})")
 
     def _on_handshake(self, payload: bytes | bytearray) -> None:
         for effect in self._handshake.on_payload(payload):
@@ -289,7 +289,7 @@ class OutboundConnection(asyncio.Protocol):
         if self._established:
             self._link.on_lost()
         if self._tell:
-            self._link.on_trouble(str(error))
+            self._link.on_error(str(error))
         if not self.closed.done():
             self.closed.set_exception(error)
             self.closed.exception()  # mark as retrieved, in case nothing awaits it

@@ -20,7 +20,7 @@ from quorate.core.error_logging import WINDOW_S, LogThrottle
 from quorate.core.wire.address import join
 
 log = logging.getLogger("quorate.admin")
-orders = logging.getLogger("quorate.admin.orders")
+audit_log = logging.getLogger("quorate.admin.orders")
 """The audit log. It defaults to INFO, so it is kept even if the application logs only warnings."""
 
 TRACE: web.AppKey[AuditLog] = web.AppKey("trace")
@@ -57,23 +57,23 @@ class AuditLog:
 
     def __init__(self, *, logs_data: bool = False) -> None:
         self._logs_data = logs_data
-        if orders.level == logging.NOTSET:
-            orders.setLevel(logging.INFO)
+        if audit_log.level == logging.NOTSET:
+            audit_log.setLevel(logging.INFO)
         self._refusals = _sometimes("refused")
         self._broken = _sometimes("not understood")
-        self._orders = self._refused = self._not_understood = 0
+        self._changes = self._refused = self._not_understood = 0
         self.http = logging.Logger("quorate.admin.http", logging.ERROR)
         """The HTTP server's logger, which gets a traceback for each malformed request."""
         self.http.addHandler(_ServerLogHandler(self.not_understood))
 
     def order(self, request: web.Request, operation: str, who: str, end: object) -> None:
         """Count and log a write request. `who` describes the token, and `end` the result."""
-        self._orders += 1
+        self._changes += 1
         if not self._logs_data and DATA_WRITES.fullmatch(operation):
             return
-        if orders.isEnabledFor(logging.INFO):
+        if audit_log.isEnabledFor(logging.INFO):
             where = address_of(request)
-            orders.info("%s from %s, %s: %s", _what(request), where, who, end)
+            audit_log.info("%s from %s, %s: %s", _what(request), where, who, end)
 
     def refused(self, request: web.Request, why: str) -> None:
         """Log a request that was not authorized."""
@@ -97,7 +97,7 @@ class AuditLog:
 
     def statistics(self) -> dict[str, int]:
         return {
-            "orders_total": self._orders,
+            "orders_total": self._changes,
             "refused_total": self._refused,
             "not_understood_total": self._not_understood,
         }

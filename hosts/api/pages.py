@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final, TypeVar
 
 from msgspec import Meta, Struct
 
-from quorate.core.pagination import Budget, cut
+from quorate.core.pagination import PageBudget, cut
 
 LIST_BYTES_MAX: Final = 4 << 20
 """The size limit for the rows of one page, measured before JSON encoding."""
@@ -29,9 +29,9 @@ def cursor(after: str | None) -> dict[str, Any]:
     return {"more": bool(after), "after": after or None}
 
 
-def budget(limit: int) -> Budget:
+def budget(limit: int) -> PageBudget:
     """Return the room for rows in one response."""
-    return Budget(limit, LIST_BYTES_MAX)
+    return PageBudget(limit, LIST_BYTES_MAX)
 
 
 def fitting(rows: Iterable[T], limit: int) -> tuple[list[T], bool]:

@@ -493,10 +493,10 @@ class Conflicts(Struct):
 )
 async def list_conflicts(call: Call, request: ListConflicts) -> dict[str, Any]:
     """List the conflicting updates that this host detected."""
-    from quorate.core.pagination import Budget
+    from quorate.core.pagination import PageBudget
 
     after = _bytes_of(request.after, "after")
-    found, budget = list[dict[str, Any]](), Budget(request.limit + 1, LIST_BYTES_MAX)
+    found, budget = list[dict[str, Any]](), PageBudget(request.limit + 1, LIST_BYTES_MAX)
     async for entry in _existing(call.host, request.store).conflicts(after=after, follow=False):
         losers, more = entry.losers[:LOSERS_SHOWN_MAX], len(entry.losers) > LOSERS_SHOWN_MAX
         found.append({**entry._asdict(), "losers": losers, "losers_more": more})

@@ -93,16 +93,16 @@ def restore(args: argparse.Namespace) -> int:
         )
     finally:
         meter.end()
-    orders = [order_of(host, hosts, info.cluster) for host in hosts]
+    commands = [order_of(host, hosts, info.cluster) for host in hosts]
     if args.json:
-        echo(json.dumps({**info.as_dict(), "start": orders}, ensure_ascii=False))
+        echo(json.dumps({**info.as_dict(), "start": commands}, ensure_ascii=False))
         return 0
     echo(info.text())
     if args.check:
         echo("every part is present and matches its checksum")
     else:
         echo("start each host with its folder (and the secret or certificates of your cluster):")
-        echo("\n".join(f"  {order}" for order in orders))
+        echo("\n".join(f"  {command}" for command in commands))
     return 0
 
 

@@ -77,7 +77,7 @@ class ClusterLink:
         self.own_loop = LoopGuard(self.loop, "this client")
         self.rng = fresh_random()
         self.connection: Connection | None = None
-        self.trouble = ""
+        self.last_error = ""
         """Why there is no connection."""
         self.revision = 0
         """The newest revision that any host has reported."""
@@ -228,16 +228,16 @@ class ClusterLink:
             try:
                 return await self._dialler.find(self.revision)
             except patient as error:
-                self.trouble, failures = str(error), failures + 1
+                self.last_error, failures = str(error), failures + 1
                 if self.loop.time() + backoff_s(failures, AGAIN_S, AGAIN_MAX_S) >= until:
                     raise
             if self._dialler.refusals.have_lasted(self.loop.time()):
                 for exchange in [call for call in self._open.values() if not call.sent]:
-                    exchange.fail(ConfigError(f"{exchange.what} was not sent: {self.trouble}"))
+                    exchange.fail(ConfigError(f"{exchange.what} was not sent: {self.last_error}"))
             await asyncio.sleep(backoff_s(failures, AGAIN_S, AGAIN_MAX_S, self.rng.random()))
 
     def _become_connected(self, connection: Connection) -> None:
-        self.connection, self.trouble = connection, ""
+        self.connection, self.last_error = connection, ""
         if connection.is_new_group:
             self._change_group(connection)
         self._on_revision(connection.revision)
@@ -287,9 +287,9 @@ class ClusterLink:
         ends = await _cancelled([*carrying, *watching])
         unable = "it reaches no majority, or cannot keep up with it"
         why = next((end for end in ends if isinstance(end, Exception)), unable)
-        self.connection, self.trouble = None, f"host {present.host_id!r} was lost: {why}"
-        log.info("%s", self.trouble)
-        await self._hang_up(present, self.trouble)
+        self.connection, self.last_error = None, f"host {present.host_id!r} was lost: {why}"
+        log.info("%s", self.last_error)
+        await self._hang_up(present, self.last_error)
         return ends[-1] if isinstance(ends[-1], Connection) else present.successor
 
     async def _follow_leader(self, present: Connection) -> None:
@@ -311,8 +311,8 @@ class ClusterLink:
 
     async def _leave(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
         """Take reads and waits back from a host that is leaving, and let it answer the changes."""
-        self.connection, self.trouble = None, f"host {old.host_id!r} is leaving"
-        log.info("%s", self.trouble)
+        self.connection, self.last_error = None, f"host {old.host_id!r} is leaving"
+        log.info("%s", self.last_error)
         calls = self._calls_on(old)
         for exchange in calls:
             if not exchange.changes:

@@ -29,7 +29,7 @@ class Carrier(Protocol):
     """The parts of `ClusterLink` that a pending call uses."""
 
     loop: asyncio.AbstractEventLoop
-    trouble: str
+    last_error: str
 
     def note(self, frame: frames.Request) -> None: ...
     def forget(self, id_: int) -> None: ...
@@ -144,7 +144,7 @@ class PendingCall:
 
     def _on_deadline(self) -> None:
         if not self.sent:
-            why = self._link.trouble or "the deadline passed"
+            why = self._link.last_error or "the deadline passed"
             self.fail(Timeout(f"{self.what} was not sent: {why}"))
         elif not self._lasts:
             self._give_grace()

@@ -221,12 +221,12 @@ class Bootstrap:
         else:
             self._evaluate()
 
-    def on_found(self, peers: Mapping[str, str], trouble: str) -> None:
+    def on_found(self, peers: Mapping[str, str], problem: str) -> None:
         """Record the result of DNS discovery.
 
-        `peers` includes this host. `trouble` explains why the list may be incomplete.
+        `peers` includes this host. `problem` explains why the list may be incomplete.
         """
-        self._peers, self._unfound = peers, trouble
+        self._peers, self._unfound = peers, problem
 
     def _evaluate(self) -> None:
         """Re-evaluate the situation, and create the group if it is time."""

@@ -25,10 +25,10 @@ async def discover(runtime: Runtime, name: str) -> None:
     try:
         while True:
             if _misses_somebody(runtime):
-                found, trouble = await _resolve_peers(runtime, resolver, name)
+                found, problem = await _resolve_peers(runtime, resolver, name)
                 runtime.own_address.on_found(found.pop(runtime.host_id, None))
                 runtime.book.on_found(found)
-                runtime.bootstrap.on_found(runtime.own_address.founders() | found, trouble)
+                runtime.bootstrap.on_found(runtime.own_address.founders() | found, problem)
                 await asyncio.sleep(pause_s)
                 pause_s = min(1.5 * pause_s, CHECK_MAX_S)
             else:
@@ -58,16 +58,16 @@ async def _resolve_peers(
     mesh = runtime.mesh
     linked = {at: peer for peer, at in mesh.peers.items() if mesh.is_up(peer)}
     found: dict[str, str] = {}
-    troubles: list[str] = []
+    problems: list[str] = []
 
     async def ask(place: str) -> None:
         try:
             host_id = linked.get(place) or await mesh.who_is_at(place)
         except OSError as error:
-            troubles.append(f"{place}: {str(error) or 'no answer'}")
+            problems.append(f"{place}: {str(error) or 'no answer'}")
             return
         if HOST_ID.fullmatch(host_id):
             found[host_id] = min(place, found.get(host_id, place))
 
     await asyncio.gather(*map(ask, places))
-    return found, "; ".join(sorted(troubles))
+    return found, "; ".join(sorted(problems))

@@ -1,8 +1,8 @@
 """How a supervisor learns why the start of a child failed. Pure.
 
-A `StartFailed` carries a `Failure`, and supervisors decide by that alone. The command that stops an
-agent has a fixed format whose only free field is the reason, so `reason_of` encodes the `Failure`
-there as a suffix, and `error_of` decodes it.
+A `StartFailed` carries a `StartFailure`, and supervisors decide by that alone. The command that
+stops an agent has a fixed format whose only free field is the reason, so `reason_of` encodes the
+`StartFailure` there as a suffix, and `error_of` decodes it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _FIELD: Final = "_quorate_start"
 """An attribute of a `StartFailed`. It travels with the error, like any plain attribute."""
 
 
-class Failure(NamedTuple):
+class StartFailure(NamedTuple):
     """What a failed start means for the retry policy."""
 
     kind: Literal["failed", "permanent", "postponed", "host_lost", "host_stopped"] = "failed"
@@ -36,10 +36,10 @@ class Failure(NamedTuple):
     """The wait before the next start, if this one does not count."""
 
 
-NOT_RUN: Final = Failure("postponed", NOT_RUN_WAIT_S)
+NOT_RUN: Final = StartFailure("postponed", NOT_RUN_WAIT_S)
 
 
-def start_failed(text: str, failure: Failure) -> StartFailed:
+def start_failed(text: str, failure: StartFailure) -> StartFailed:
     """Return an error that carries `failure`."""
     error = StartFailed(text)
     vars(error)[_FIELD] = list(failure)
@@ -49,19 +49,19 @@ def start_failed(text: str, failure: Failure) -> StartFailed:
 def host_lost(name: str) -> StartFailed:
     """Return the error of a start that lost its host."""
     text = f"agent {name!r} did not start: its host died or froze during the start"
-    return start_failed(text, Failure("host_lost"))
+    return start_failed(text, StartFailure("host_lost"))
 
 
-def failure_of(error: BaseException) -> Failure:
-    """Return the `Failure` that an error carries. An error without one is an ordinary failure."""
-    return Failure(*vars(error).get(_FIELD, ())[: len(Failure._fields)])
+def failure_of(error: BaseException) -> StartFailure:
+    """Return the `StartFailure` that an error carries, or an ordinary one if it has none."""
+    return StartFailure(*vars(error).get(_FIELD, ())[: len(StartFailure._fields)])
 
 
 def reason_of(error: BaseException, chars_max: int, *, counts: bool) -> str:
     """Return the stop reason of an agent whose start failed.
 
     Args:
-        error: What the start raised. The `Failure` of a nested start is kept.
+        error: What the start raised. The `StartFailure` of a nested start is kept.
         chars_max: The longest reason.
         counts: Whether the agent's own code, and not the cluster, caused the error.
     """
@@ -77,13 +77,15 @@ def reason_of(error: BaseException, chars_max: int, *, counts: bool) -> str:
 
 def error_of(name: str, reason: str) -> StartFailed:
     """Return the error of a start that ended with this stop reason."""
-    failure, is_handed_back = Failure(), reason == HOST_STOPPED
+    failure, is_handed_back = StartFailure(), reason == HOST_STOPPED
     if (is_handed_back or reason.startswith(_PREFIX)) and (found := _SUFFIX.search(reason)):
         reason = reason[: found.start()]
         if found[1] is None:
-            failure = Failure("permanent")
+            failure = StartFailure("permanent")
         else:
-            failure = Failure("host_stopped" if is_handed_back else "postponed", float(found[1]))
+            failure = StartFailure(
+                "host_stopped" if is_handed_back else "postponed", float(found[1])
+            )
     return start_failed(f"agent {name!r} did not start: {reason}", failure)
 
 

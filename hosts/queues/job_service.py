@@ -27,7 +27,7 @@ from quorate.core.machine.jobs.job_commands import (
 from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
-from quorate.core.pagination import Budget
+from quorate.core.pagination import PageBudget
 from quorate.hosts.model.batching import Batcher, BatchLimits
 from quorate.hosts.model.stored_values import check_size
 from quorate.hosts.queues import checks
@@ -416,7 +416,7 @@ class Jobs:
         self, left_s: float, queue: str, status: str, after: str, limit: int
     ) -> tuple[list[View], str | None]:
         """Return a page of jobs in ID order, and the cursor of the next page."""
-        queue, jobs, budget = checks.name(queue), list[View](), Budget(limit, PAGE_BYTES)
+        queue, jobs, budget = checks.name(queue), list[View](), PageBudget(limit, PAGE_BYTES)
         checks.listing(status, limit)
         group = self._group
         await group.read_point("linearizable", left_s)

@@ -31,7 +31,7 @@ class Claim(NamedTuple):
     """A host died while it had the message, so further attempts run alone."""
 
 
-class Failure(NamedTuple):
+class FailedAttempt(NamedTuple):
     """An attempt that failed on this host. `cause` is text if the consumer reported no error."""
 
     cause: BaseException | str
@@ -62,7 +62,7 @@ def handed_back(claim: Claim) -> Claim:
     return claim._replace(lease=0, attempts=claim.attempts - 1, due_ms=0)
 
 
-def failed(claim: Claim, failure: Failure, now_ms: int, jitter: float) -> Claim | None:
+def failed(claim: Claim, failure: FailedAttempt, now_ms: int, jitter: float) -> Claim | None:
     """Return the claim after a failed attempt, or None if the message becomes a dead letter."""
     if (error := failure.error) is None:  # no error class to compare with `Retry.on`
         has_more = claim.attempts < failure.retry.tries

@@ -27,8 +27,8 @@ Work = Callable[..., Awaitable[None]]
 BackgroundJob = tuple[Work, tuple[str, ...]]
 Step = tuple[Any, list[Command | rows.Stored]]
 """(the mark after it, what it writes)"""
-TROUBLE_S: Final = 0.2
-PROBLEM_S: Final = 5.0
+UNAVAILABLE_PAUSE_S: Final = 0.2
+ERROR_PAUSE_S: Final = 5.0
 COMMAND_BYTES: Final = 256 * 1024
 ROUND_STEPS: Final = 1000
 ROUND_BYTES: Final = 2 << 20
@@ -128,7 +128,7 @@ class BackgroundWork:
                 self.context.error_log.succeeded(what)
             except Exception as error:
                 self.context.error_log.failed(what, error)
-                pause_s = TROUBLE_S if isinstance(error, Unavailable) else PROBLEM_S
+                pause_s = UNAVAILABLE_PAUSE_S if isinstance(error, Unavailable) else ERROR_PAUSE_S
             if pause_s:
                 self._asked.add(background_job)
             await asyncio.sleep(pause_s)

@@ -20,7 +20,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
 from quorate.hosts.queues.handler_runner import CLEAN_UP_S, GRACE_S
 from quorate.hosts.topics import rows
-from quorate.hosts.topics.attempts import Failure
+from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
 
 ALONE_S: Final = 5.0
@@ -84,7 +84,7 @@ class Consumers(ABC):
         """The members that are in `work()`."""
         self.held: dict[int, float] = {}
         """Position -> when a member got the message."""
-        self.failed: dict[int, Failure] = {}
+        self.failed: dict[int, FailedAttempt] = {}
         self.finished: dict[int, None] = {}
         """Like `failed`, these are not committed yet."""
         self.is_leaving = False

@@ -14,7 +14,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
-from quorate.hosts.topics.attempts import Failure
+from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
 
@@ -188,7 +188,7 @@ class Member:
         if held is None or share.held.pop(self._position, None) is None:
             return
         if cause is not None and isinstance(held, Row):
-            share.failed[self._position] = Failure(cause, self.retry, held)
+            share.failed[self._position] = FailedAttempt(cause, self.retry, held)
         share.on_released(self._position)
 
     async def done(self) -> None:

@@ -27,7 +27,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.retry import Retry
 from quorate.core.retry_policy import is_retried, retry_after_s
 from quorate.hosts.topics import attempts, rows
-from quorate.hosts.topics.attempts import Claim, Failure
+from quorate.hosts.topics.attempts import Claim, FailedAttempt
 from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Round
 from quorate.hosts.topics.consumers import Process
 from quorate.hosts.topics.rows import Row
@@ -78,7 +78,7 @@ def _retry_of(policy: Policy) -> Retry:
     return Retry(policy[0], delay=policy[1], delay_max=policy[2])
 
 
-def failed_of(position: int, failure: Failure) -> Failed:
+def failed_of(position: int, failure: FailedAttempt) -> Failed:
     """Reduce a failure to plain values. Only the process that raised the error has its class."""
     error, retry, wait_s = failure.error, failure.retry, None
     if error is not None:
@@ -192,7 +192,7 @@ class DelegatedConsumer(GroupConsumer):
             return
         if row := rows.decode_row(data) if data else self._message(log, position):
             cause = why if wait_s is None else BreakerOpen(why, retry_after=wait_s)
-            self.failed[position] = Failure(cause, _retry_of(policy), row)
+            self.failed[position] = FailedAttempt(cause, _retry_of(policy), row)
 
     async def _settle(self) -> None:
         await self._consume()

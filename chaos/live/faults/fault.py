@@ -85,7 +85,7 @@ class FaultContext:
         return self.any_host()
 
 
-class Evidence(NamedTuple):
+class FaultEffect(NamedTuple):
     """Whether a fault had a visible effect, and a description of the evidence."""
 
     ok: bool
@@ -132,7 +132,7 @@ class Fault(ABC):
         """
 
     @abstractmethod
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         """Report whether the fault had an effect. Called just before `end`."""
 
     @abstractmethod
@@ -148,7 +148,7 @@ class ActiveFault(Fault):
         self.acts: int = 0
         """The number of actions that succeeded."""
         self._task: asyncio.Task[None] | None = None
-        self._trouble = ""
+        self._last_error = ""
 
     async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         await self.choose(scene)
@@ -173,7 +173,7 @@ class ActiveFault(Fault):
             try:
                 await self.act(scene)
             except LabError as error:
-                self._trouble = str(error)
+                self._last_error = str(error)
             await scene.sleep(self.pause_s)
 
     async def stop_acting(self) -> None:
@@ -185,10 +185,12 @@ class ActiveFault(Fault):
             if not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         if self.acts:
-            return Evidence(True, f"done {self.acts} times")
-        return Evidence(False, f"nothing was done{': ' + self._trouble if self._trouble else ''}")
+            return FaultEffect(True, f"done {self.acts} times")
+        return FaultEffect(
+            False, f"nothing was done{': ' + self._last_error if self._last_error else ''}"
+        )
 
     async def end(self, scene: FaultContext) -> None:
         await self.stop_acting()

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.chaos.live.faults.fault import ActiveFault, Evidence, Fault, FaultContext
+from quorate.chaos.live.faults.fault import ActiveFault, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
 
 EVERY_S = 0.5
@@ -142,9 +142,9 @@ class Membership(ActiveFault):
                     await scene.sleep(SETTLE_S)
                 await self._bring_back(scene)
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         if self._removals:
-            return Evidence(True, f"{self._removals} removed, {self.acts} of them re-added")
+            return FaultEffect(True, f"{self._removals} removed, {self.acts} of them re-added")
         return await super().shown(scene)
 
 
@@ -189,14 +189,16 @@ class Drain(Fault):
         self._draining = asyncio.ensure_future(scene.inject_fault(host, "drain"))
         return self.affected.as_event()
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         task = self._draining
         if task is None or not task.done():
-            return Evidence(False, "the drain is not done yet")
+            return FaultEffect(False, "the drain is not done yet")
         if (error := task.exception()) is not None:
-            return Evidence(False, f"not drained: {error}")
+            return FaultEffect(False, f"not drained: {error}")
         answer = task.result()
-        return Evidence(True, f"{answer.get('done')} agents moved, {answer.get('here')} were there")
+        return FaultEffect(
+            True, f"{answer.get('done')} agents moved, {answer.get('here')} were there"
+        )
 
     async def end(self, scene: FaultContext) -> None:
         task, self._draining = self._draining, None

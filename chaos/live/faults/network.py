@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults import partitions
-from quorate.chaos.live.faults.fault import ActiveFault, Counters, Evidence, Fault, FaultContext
+from quorate.chaos.live.faults.fault import ActiveFault, Counters, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
 
@@ -105,7 +105,7 @@ class LinkFault(Fault):
         self.affected.facts = {"kinds": kinds}
         return self.affected.as_event()
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         counters = await scene.cluster.counters()
         seen, showed = 0, 0
         for pair, condition in self._changes.items():
@@ -116,7 +116,7 @@ class LinkFault(Fault):
             showed += effect(condition.kind, before, now, condition.size_bytes)
         enough = showed >= max(1.0, seen * SHARE_SILENT if self.needs_all else 1.0)
         text = f"{showed} of {seen} observed links showed the effect"
-        return Evidence(enough, text, nobody_there=seen == 0)
+        return FaultEffect(enough, text, nobody_there=seen == 0)
 
     async def end(self, scene: FaultContext) -> None:
         changed, self._changes = self._changes, {}
@@ -243,17 +243,17 @@ class Flapping(ActiveFault):
             if (before := numbers(self._cut, pair)) and (now := numbers(counters, pair))
         )
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         counters = await scene.cluster.counters()
         down = f"{self.acts} times down and up"
         for pair in self.affected.pairs:
             before, now = numbers(self._before, pair), numbers(counters, pair)
             if before is not None and now is not None and effect("limited", before, now, 0):
-                return Evidence(True, f"{down}, and links reconnected")
+                return FaultEffect(True, f"{down}, and links reconnected")
         if not self.acts and self._cut:
             silent = self._silent_since_cut(counters)
-            return Evidence(silent > 0, f"down for the first time: {silent} links are silent")
-        return Evidence(
+            return FaultEffect(silent > 0, f"down for the first time: {silent} links are silent")
+        return FaultEffect(
             self._silent > 0, f"{down}, {self._silent} links were silent the first time"
         )
 

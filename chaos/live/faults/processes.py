@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.chaos.live.faults.fault import ActiveFault, Evidence, Fault, FaultContext
+from quorate.chaos.live.faults.fault import ActiveFault, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
 
 NO_POWER = "The kernel keeps running, so writes that were not synced are not lost."
@@ -31,11 +31,11 @@ class Kill(Fault):
     async def take_down(self, scene: FaultContext, host: str) -> None:
         await scene.cluster.kill(host)
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
         down = host not in scene.cluster.up
         again = scene.cluster.lives(host) > self.affected.facts["life"]
-        return Evidence(down or again, f"host {host} {'is down' if down else 'was down'}")
+        return FaultEffect(down or again, f"host {host} {'is down' if down else 'was down'}")
 
     async def end(self, scene: FaultContext) -> None:
         for host in self.affected.hosts:
@@ -62,10 +62,10 @@ class Pause(Fault):
         self.affected.hosts = [host]
         return self.affected.as_event()
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
         standing = scene.cluster.standing(host)
-        return Evidence(
+        return FaultEffect(
             standing, f"the kernel reports host {host} as {'' if standing else 'not '}paused"
         )
 
@@ -93,10 +93,10 @@ class RestartAll(Fault):
         await asyncio.gather(*(start(host, scene.rng.uniform(*DOWN_S)) for host in hosts))
         return self.affected.as_event()
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         lives = self.affected.facts["lives"]
         again = [host for host in lives if scene.cluster.lives(host) > lives[host]]
-        return Evidence(len(again) == len(lives), f"{len(again)} of {len(lives)} restarted")
+        return FaultEffect(len(again) == len(lives), f"{len(again)} of {len(lives)} restarted")
 
     async def end(self, scene: FaultContext) -> None:
         down = [host for host in self.affected.hosts if host not in scene.cluster.up]
@@ -139,8 +139,8 @@ class NoFault(Fault):
     async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
         return self.affected.as_event()
 
-    async def shown(self, scene: FaultContext) -> Evidence:
-        return Evidence(True, "no effect expected")
+    async def shown(self, scene: FaultContext) -> FaultEffect:
+        return FaultEffect(True, "no effect expected")
 
     async def end(self, scene: FaultContext) -> None:
         return

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from quorate.chaos.live.faults.fault import Evidence, Fault, FaultContext
+from quorate.chaos.live.faults.fault import Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
 
 SLOW_MS = (50, 800)
@@ -43,13 +43,13 @@ class InProcessFault(Fault):
         await scene.inject_fault(host, self.name, **details)
         return self.affected.as_event()
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
         if host not in scene.cluster.up or scene.cluster.lives(host) > self.affected.facts["life"]:
-            return Evidence(True, f"host {host} stopped serving")
+            return FaultEffect(True, f"host {host} stopped serving")
         counters = await scene.cluster.counters()
         count = int(counters.get(host, {}).get("commits_hurt", 0)) - self._affected_before
-        return Evidence(count > 0, f"{count} commits of host {host} were affected")
+        return FaultEffect(count > 0, f"{count} commits of host {host} were affected")
 
     async def end(self, scene: FaultContext) -> None:
         cluster = scene.cluster
@@ -90,8 +90,8 @@ class ClockJump(InProcessFault):
     def details(self, scene: FaultContext) -> dict[str, Any]:
         return {"by_s": scene.rng.choice(JUMPS_S)}
 
-    async def shown(self, scene: FaultContext) -> Evidence:
+    async def shown(self, scene: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
         counters = await scene.cluster.counters()
         ahead_s = float(counters.get(host, {}).get("ahead_s", 0.0))
-        return Evidence(ahead_s != 0.0, f"the wall clock of host {host} is off by {ahead_s:g} s")
+        return FaultEffect(ahead_s != 0.0, f"the wall clock of host {host} is off by {ahead_s:g} s")

@@ -20,7 +20,7 @@ from typing import Any
 
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.faults.catalogue import fault_of
-from quorate.chaos.live.faults.fault import Evidence, Fault, FaultContext
+from quorate.chaos.live.faults.fault import Fault, FaultContext, FaultEffect
 from quorate.chaos.live.nemesis.schedule import FaultTiming, Plan, check_plan
 from quorate.chaos.process.errors import LabError
 from quorate.core.tasks import shield
@@ -28,7 +28,7 @@ from quorate.core.tasks import shield
 OnFault = Callable[[dict[str, Any]], object]
 LEAST_HOLD_S = 2.5
 """A shorter fault might show no effect, because an idle link sends only once a second."""
-NOBODY_LOOKED = Evidence(False, "the effect was not checked")
+NOBODY_LOOKED = FaultEffect(False, "the effect was not checked")
 LATE = frozenset({"pause"})
 """These faults begin last and end first, so that links do not change while a host is paused."""
 
@@ -42,7 +42,7 @@ class _StartedFault:
     affected: dict[str, Any] = field(default_factory=lambda: {"hosts": [], "pairs": []})
     whole: bool = False
     """Whether `begin` completed."""
-    shown: Evidence = NOBODY_LOOKED
+    shown: FaultEffect = NOBODY_LOOKED
 
 
 @dataclass(eq=False, repr=False)
@@ -127,11 +127,11 @@ class Nemesis:
         if why:
             self._report(one.fault, "skipped", now, one.affected, why=why)
 
-    async def _shown(self, fault: Fault) -> Evidence:
+    async def _shown(self, fault: Fault) -> FaultEffect:
         try:
             return await fault.shown(self._scene)
         except LabError as error:
-            return Evidence(False, f"the effect could not be checked: {error}")
+            return FaultEffect(False, f"the effect could not be checked: {error}")
 
     async def _ended(self, fault: Fault) -> str:
         """End a fault and return any error message. The final heal repairs what is left."""

@@ -65,14 +65,14 @@ def draw_options(
     hosts, seconds = hosts or drawn_hosts, seconds * STRETCH
     drawn = [*rng.sample(list(FAULTS_PER_S), rng.randint(1, 4)), *["poison"][: rng.randrange(2)]]
     faults = _possible(drawn if faults is None else faults, hosts)
-    troubles = [
-        trouble
+    schedule = [
+        spec
         for fault in faults
         if fault != "poison"
-        for trouble in plan(f"{seed} {fault}", (fault,), FAULTS_PER_S[fault], seconds)
+        for spec in plan(f"{seed} {fault}", (fault,), FAULTS_PER_S[fault], seconds)
     ]
     for _ in range(rng.randint(1, POISON_ITEMS_MAX) if "poison" in faults else 0):
-        troubles.append(FaultSpec(rng.uniform(0, seconds / 2), "poison", rng.getrandbits(32)))
+        schedule.append(FaultSpec(rng.uniform(0, seconds / 2), "poison", rng.getrandbits(32)))
     configuration = Configuration(
         retry=Retry(rng.randint(2, 4), delay=rng.choice((0.05, 0.3, 1.0)), delay_max=1.5),
         crashes_max=rng.choice((3, 4)),
@@ -95,7 +95,7 @@ def draw_options(
     named = " ".join(f"{name}={value:g}" for name, value in settings.items())
     return replace(
         options,
-        troubles=tuple(troubles),
+        faults=tuple(schedule),
         more={"configuration": configuration},
         configuration=f"hosts={hosts}; faults {' '.join(faults)}; {configuration.retry}; {named}",
     )

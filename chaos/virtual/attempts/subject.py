@@ -50,7 +50,7 @@ class AttemptsSubject(Subject):
         self._rng = random.Random(f"attempts work {options.seed}")
         self._history = History()
         self._faults = Faults(world, self._history)
-        self.troubles = {**self._faults.kinds, "poison": self._add_poison}
+        self.fault_kinds = {**self._faults.kinds, "poison": self._add_poison}
         self._nemesis: Nemesis | None = None
         self._unsent: deque[Work | Duration] = deque()
         self._sending: dict[str, list[Work | Duration]] = {}
@@ -229,7 +229,7 @@ class AttemptsSubject(Subject):
         yield from checker.check_durations(history)
         yield from checker.check_limit(history, configuration)
         one_clock = self.options.hosts < 3 and any(
-            fault.kind == "clock_jump" for fault in self.options.troubles
+            fault.kind == "clock_jump" for fault in self.options.faults
         )
         every_s = configuration.schedule_every_s
         yield from checker.check_schedule(history, every_s, self.world.now, one_clock=one_clock)

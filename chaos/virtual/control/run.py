@@ -138,7 +138,7 @@ def _run(
     options = draw(seed, ("control",), seconds=seconds, **faults)
     nemesis = Nemesis(
         cast(World, world),
-        options.troubles,
+        options.faults,
         FAULTS,
         on_start=lambda machine: None,
         on_kill=lambda machine: None,

@@ -58,7 +58,7 @@ class DisastersSubject(Subject):
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
-        self.troubles = {name: partial(self._strike, one) for name, one in DISASTERS.items()}
+        self.fault_kinds = {name: partial(self._strike, one) for name, one in DISASTERS.items()}
         self._rng = random.Random(f"disasters {options.seed}")
         self._ledger = Ledger(lambda: world.now, world.find)
         self._workload = Workload(self._ledger, list(world.machines), self._committed, self._rng)

@@ -42,7 +42,7 @@ class GroupSubject(Subject):
 
     name = "group"
     kinds = (*KINDS, *CHANGES, *FAULTS)
-    troubles = FAULTS
+    fault_kinds = FAULTS
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)

@@ -86,7 +86,7 @@ def draw_options(
     fault = FaultSpec(WARM_UP_S, rng.choice(faults), rng.getrandbits(32))
     return replace(
         draw(seed, (LIVENESS,), seconds=WARM_UP_S + AGENT_RECOVERY_S + seconds, hosts=hosts),
-        troubles=(fault,),
+        faults=(fault,),
         weather=default_weather(chosen.round_trip_s),
         more={"conditions": chosen},
         configuration=f"hosts={hosts}; fault {fault.kind}; {chosen}",

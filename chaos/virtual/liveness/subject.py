@@ -42,7 +42,7 @@ class LivenessSubject(Subject):
         self._conditions: Conditions = options.more["conditions"]
         self._rng = random.Random(f"liveness calls {options.seed}")
         self._guard, self._checker = InvariantChecker(world), Checker(self._conditions)
-        self.troubles = {kind: partial(self._inject, kind) for kind in FAULTS}
+        self.fault_kinds = {kind: partial(self._inject, kind) for kind in FAULTS}
         self._clients: dict[str, Client] = {}
         self._fault = "no fault"
         self._is_calm = False

@@ -80,7 +80,7 @@ def draw_options(seed: int, *, hosts: int | None = None, **choices: Any) -> Opti
     return Options(
         seed,
         (OVERLOAD,),
-        troubles=(),
+        faults=(),
         seconds=WARM_UP_S,
         hosts=hosts,
         weather=replace(default_weather(ROUND_TRIP_S), segment_bytes=SEGMENT_BYTES),

@@ -138,7 +138,7 @@ class _Simulation:
         incarnation = Process(
             world.queue, MachineClock(world.queue, skew_s=0, rate=1), clock_offset_s=0
         )
-        loop = IncarnationLoop(incarnation, lambda text: world.on_trouble("client", text))
+        loop = IncarnationLoop(incarnation, lambda text: world.on_error("client", text))
         HISTORIES.update(self._histories)
         with world.isolated(), changed(self._hooks()):
             try:

@@ -41,12 +41,12 @@ def extended(options: Options) -> Options:
     steps = [(kind, ROUND_S) for kind in ("write", "change", "partition", "change", "write")]
     steps += [("delete", apart_s - 4 * ROUND_S), ("change", ROUND_S + MERGE_S), ("read", quiet_s)]
     steps += [("read", ROUND_S), ("change", 2 * ROUND_S), ("read", ROUND_S)]
-    at_s, troubles = options.seconds + 10, list(options.troubles)
+    at_s, faults = options.seconds + 10, list(options.faults)
     for kind, length_s in steps:
-        troubles.append(FaultSpec(at_s, kind, rng.getrandbits(32)))
+        faults.append(FaultSpec(at_s, kind, rng.getrandbits(32)))
         at_s += length_s
     # Drifting wall clocks would leave the allowed skew in so long a run.
-    return replace(options, troubles=tuple(troubles), seconds=at_s, drift=0.0)
+    return replace(options, faults=tuple(faults), seconds=at_s, drift=0.0)
 
 
 class PartitionsSubject(Subject):
@@ -56,7 +56,7 @@ class PartitionsSubject(Subject):
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
-        self.troubles = {
+        self.fault_kinds = {
             "partition": self._partition,
             "write": partial(self._write, 1.0, 0.2),
             "delete": partial(self._write, 1.0, 0.8),

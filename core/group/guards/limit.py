@@ -92,7 +92,7 @@ class Limit:
         except TimeoutError as error:
             if isinstance(error, QuorateError):
                 raise
-            why = f" ({local_quota.trouble})" if local_quota.trouble else ""
+            why = f" ({local_quota.last_error})" if local_quota.last_error else ""
             late = Timeout(
                 f"limit {self.name!r}: {size / PARTS:.15g} was not free within {seconds:g} s{why}"
             )

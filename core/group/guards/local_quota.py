@@ -83,7 +83,7 @@ class LocalQuota(GuardState):
         self._is_stopping = False
         self._in_line = False
         self._place = ""
-        self.trouble = ""
+        self.last_error = ""
         """The error of the last failed request to the group, or ""."""
 
     @property
@@ -197,7 +197,7 @@ class LocalQuota(GuardState):
     def is_used_up(self, size: int) -> bool:
         """Return whether `size` waits for the limit itself, and not for the group to answer."""
         is_short = 0 < self._amount < size + self._ledger.ahead("")
-        return not self.trouble and (self._in_line or is_short)
+        return not self.last_error and (self._in_line or is_short)
 
     # --- slices -----------------------------------------------------------------------------------
 
@@ -238,7 +238,7 @@ class LocalQuota(GuardState):
                     self._takers.clear()
                     break
                 self._record(error)
-                self.trouble = str(error)
+                self.last_error = str(error)
                 self._refuse(NotCommitted(f"{self.rows.what}: {error}"), waiting_too=False)
                 await asyncio.sleep(AGAIN_S)
         self._record(None)  # nothing is retried any more
@@ -271,7 +271,7 @@ class LocalQuota(GuardState):
             if lease not in self._revoked:
                 self._leases.undoing.soon(commands.lease_revoke(lease))
         self._revoked = set(overdue)
-        self.trouble = ""
+        self.last_error = ""
         for served, taker in self._takers.items():
             if taker.size > self._amount and not served.done():
                 served.set_exception(self._too_much(taker.size))

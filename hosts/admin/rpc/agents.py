@@ -13,7 +13,7 @@ from quorate.core import tracing
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.machine.commands import Policy
 from quorate.core.old_releases import NO_MESSAGE_OPTION, Unsupported
-from quorate.core.pagination import Budget
+from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
@@ -150,7 +150,7 @@ async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
     """Return the newest dead letters that fit into one response, oldest first."""
     await call.host.group.read_point("linearizable", call.left_s)
     letters = call.host.agents.dead_letters(name)
-    budget, found = Budget(len(letters)), list[tuple[Any, ...]]()
+    budget, found = PageBudget(len(letters)), list[tuple[Any, ...]]()
     for letter in reversed(letters):
         row = (*letter, letter.id, letter.body if isinstance(letter, RetryableLetter) else b"")
         if not budget.take(row):

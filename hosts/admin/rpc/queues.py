@@ -9,7 +9,7 @@ from typing import Any, Final
 from quorate.core.machine.jobs.job_commands import FIRST, JOBS_MAX, Take, check_rules
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import OLD_RELEASE
-from quorate.core.pagination import Budget
+from quorate.core.pagination import PageBudget
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.model.stored_values import check_size
 from quorate.hosts.queues import checks
@@ -64,7 +64,7 @@ async def put_many(
 
 def _fitting(jobs: list[View]) -> list[View]:
     """Return jobs for one answer. Those that do not fit it have only an ID and a token."""
-    budget = Budget(JOBS_MAX, PAGE_BYTES)
+    budget = PageBudget(JOBS_MAX, PAGE_BYTES)
     return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
 
 

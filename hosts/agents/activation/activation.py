@@ -699,10 +699,10 @@ class Activation:
         if turn.buffer is not None or turn.marks:
             await self._commit(turn)
         elif not self.holds:  # another activation may have made the result stale
-            await self._until_sure(turn)
+            await self._wait_for_ownership(turn)
         return value
 
-    async def _until_sure(self, turn: Turn) -> float:
+    async def _wait_for_ownership(self, turn: Turn) -> float:
         """Wait until no other host can be running the agent. Returns the commit's deadline."""
         host = self.host
         until = host.now() + COMMIT_TIMEOUT_S
@@ -721,7 +721,7 @@ class Activation:
                 f"agent {self.name!r} is read-only while its host {self.host_id!r} cannot reach a "
                 "majority; the turn was rolled back"
             )
-        until = await self._until_sure(turn)
+        until = await self._wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.committing = True
         await buffer.commit(until, turn.marks)

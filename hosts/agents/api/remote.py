@@ -24,7 +24,7 @@ from quorate.core.errors import (
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.old_releases import OLD_RELEASE, Unsupported
-from quorate.core.pagination import Budget
+from quorate.core.pagination import PageBudget
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory import overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
@@ -173,7 +173,7 @@ class AgentRpc:
 
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
-            budget, values = Budget(limit), dict[str, Any]()
+            budget, values = PageBudget(limit), dict[str, Any]()
             for key in names[:limit]:
                 value = await _value_of(agent.state, key)
                 if not budget.take((key, value)):

@@ -142,10 +142,10 @@ class HealthMonitor:
             return
         if now <= seen.at:
             return
-        orders = evaluate(seen.track, self._measure(activation, seen, now))
+        actions = evaluate(seen.track, self._measure(activation, seen, now))
         seen.corrupt = ""
-        for order in orders:
-            self._do(activation, seen, order)
+        for action in actions:
+            self._do(activation, seen, action)
         self._check_later(activation, seen, now)
         seen.quiet = seen.quiet + 1 if idle and not seen.track.findings else 0
         if seen.quiet > QUIET_CHECKS and cls.memory_mb is None and not _is_checked(activation):
@@ -267,25 +267,27 @@ class HealthMonitor:
 
     # --- remedies ---------------------------------------------------------------------------------
 
-    def _do(self, activation: Activation, seen: _MonitoredAgent, order: RemedyAction) -> None:
+    def _do(self, activation: Activation, seen: _MonitoredAgent, action: RemedyAction) -> None:
         name = activation.name
-        if order.remedy == "throttle":
-            rises = order.throttle_s > activation.throttle_s
-            activation.throttle_s = order.throttle_s
+        if action.remedy == "throttle":
+            rises = action.throttle_s > activation.throttle_s
+            activation.throttle_s = action.throttle_s
             if not rises:
                 return
-        self._counts[order.finding] += 1
-        self._context.on_problem(f"agent {name!r}: {order.finding}: {order.text}: {order.remedy}")
-        if order.remedy == "clean_up":
+        self._counts[action.finding] += 1
+        self._context.on_problem(
+            f"agent {name!r}: {action.finding}: {action.text}: {action.remedy}"
+        )
+        if action.remedy == "clean_up":
             seen.weighed_at = float("-inf")
             self._clean_up(activation)
-        elif order.remedy == "restart":
-            self._restarts.restart(activation, f"{order.finding}: {order.text}")
-        elif order.remedy == "restore":
+        elif action.remedy == "restart":
+            self._restarts.restart(activation, f"{action.finding}: {action.text}")
+        elif action.remedy == "restore":
             self._restarts.restart(
                 activation,
-                f"{order.finding}: {order.text}",
-                partial(_restored, self._backups, order.text),
+                f"{action.finding}: {action.text}",
+                partial(_restored, self._backups, action.text),
             )
 
     def _clean_up(self, activation: Activation) -> None:

@@ -64,7 +64,7 @@ def delay_s(times: Sequence[float], now: float, restarts_max: int, window_s: flo
     return backoff_s(count, DELAY_FIRST_S, DELAY_LONGEST_S)
 
 
-def trouble_s(times: int) -> float:
+def transient_backoff_s(times: int) -> float:
     """Return the backoff after `times` consecutive infrastructure failures (at least 1)."""
     return backoff_s(times, DELAY_FIRST_S, DELAY_LONGEST_S)
 
@@ -116,7 +116,7 @@ class Restarts:
         self._let_go = let_go
         self._vouch = vouch
         self._times: dict[Incarnation, list[float]] = {}
-        self._troubles: dict[Incarnation, int] = {}
+        self._transient_failures: dict[Incarnation, int] = {}
         self._waiting: dict[str, tuple[int, str]] = {}
         """Name -> (epoch, reason), for agents that wait for a restart."""
         self._repairs: dict[Incarnation, Work] = {}
@@ -135,8 +135,8 @@ class Restarts:
         self._context.error_log.failed(_activating(activation.name), error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
-        if wait_s is None and self._is_trouble(error, has_run=has_run):
-            wait_s = self._trouble_s(activation)
+        if wait_s is None and self._is_transient(error, has_run=has_run):
+            wait_s = self._transient_backoff_s(activation)
         elif wait_s is None and not (has_run and _is_permanent(error)):
             wait_s = self._next_s(activation)
         if wait_s is None:
@@ -144,7 +144,7 @@ class Restarts:
         else:
             self._later(activation, describe_error(error), wait_s, fresh=False)
 
-    def _is_trouble(self, error: QuorateError, *, has_run: bool) -> bool:
+    def _is_transient(self, error: QuorateError, *, has_run: bool) -> bool:
         """Return whether this host, and not the agent's code, is to blame."""
         if not isinstance(error, Unavailable) or isinstance(error, CorruptStorage):
             return False
@@ -180,13 +180,13 @@ class Restarts:
                 del self._times[next(iter(self._times))]
         return wait_s
 
-    def _trouble_s(self, activation: Activation) -> float:
+    def _transient_backoff_s(self, activation: Activation) -> float:
         """Return the backoff after an infrastructure failure, which does not count as a restart."""
         life = (activation.name, activation.life)
-        times = self._troubles[life] = self._troubles.get(life, 0) + 1
-        while len(self._troubles) > BROKEN_AGENTS_KEPT:
-            del self._troubles[next(iter(self._troubles))]
-        return trouble_s(times)
+        times = self._transient_failures[life] = self._transient_failures.get(life, 0) + 1
+        while len(self._transient_failures) > BROKEN_AGENTS_KEPT:
+            del self._transient_failures[next(iter(self._transient_failures))]
+        return transient_backoff_s(times)
 
     # --- restarting -------------------------------------------------------------------------------
 
@@ -253,9 +253,9 @@ class Restarts:
     def on_brought_up(self, activation: Activation) -> None:
         """Record a successful activation. Earlier restarts still count until their window ends."""
         self._context.error_log.succeeded(_activating(activation.name))
-        if self._repairs or self._troubles:
+        if self._repairs or self._transient_failures:
             self._repairs.pop((activation.name, activation.life), None)
-            self._troubles.pop((activation.name, activation.life), None)
+            self._transient_failures.pop((activation.name, activation.life), None)
 
     # --- marking as failed ------------------------------------------------------------------------
 

@@ -120,17 +120,17 @@ def evaluate(track: HealthHistory, sample: HealthSample) -> list[RemedyAction]:
     """Update `track` with a sample, and return the remedies to apply."""
     if sample.corrupt:
         return [RemedyAction("corrupted_state", "restore", sample.corrupt)]
-    orders: list[RemedyAction | None] = [_memory(track, sample)]
+    actions: list[RemedyAction | None] = [_memory(track, sample)]
     if not sample.late:
-        orders += [_cpu(track, sample), _responding(track, sample)]
+        actions += [_cpu(track, sample), _responding(track, sample)]
     else:
         track.stuck = track.overdue = 0
         track.turns = sample.turns
         if sample.busy_ratio >= CPU_HIGH_RATIO:
-            orders.append(_cpu(track, sample))
+            actions.append(_cpu(track, sample))
         else:
             track.cpu_high = 0
-    return [order for order in orders if order is not None]
+    return [action for action in actions if action is not None]
 
 
 def _memory(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:

@@ -406,7 +406,7 @@ class GuaranteedSender:
 
         Args:
             target: The name of the agent.
-            told: The message, with the reason.
+            durable: The message, with the reason.
             id_: Makes a repetition of this call harmless.
             request_id: The request ID that the program gave, if any.
 

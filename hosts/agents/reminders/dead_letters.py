@@ -32,7 +32,7 @@ def keep_dead_hook(
         context: The host.
         turn: The turn that settles the work.
         delivery: The work.
-        told: The call of the hook, with the reason.
+        message: The call of the hook, with the reason.
         repeats: Replace the dead letter of an earlier firing, so that one periodic reminder cannot
             push all other dead letters out of the list.
     """

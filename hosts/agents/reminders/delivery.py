@@ -340,8 +340,8 @@ class Deliveries:
         """Retry later without counting an attempt, if the work is still pending."""
         if self.schedule.has(delivery):
             self._counts["put_off"] += 1
-            delivery.troubles += 1
-            self.schedule.again(delivery, self.now_ms() + undelivered_ms(delivery.troubles))
+            delivery.undelivered += 1
+            self.schedule.again(delivery, self.now_ms() + undelivered_ms(delivery.undelivered))
 
     def _on_failure(self, delivery: Delivery, error: BaseException) -> None:
         """User code failed: retry the work, or make it a dead letter."""
@@ -360,7 +360,7 @@ class Deliveries:
             self._spawn(
                 failure_counts.write(self._group, key, failures, resume_ms), "failure count"
             )
-        delivery.failures, delivery.troubles = failures, 0
+        delivery.failures, delivery.undelivered = failures, 0
         if wait_s is None:
             self.give_up(delivery, describe_error(error))
         self.schedule.again(delivery, resume_ms)

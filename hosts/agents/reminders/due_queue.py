@@ -23,7 +23,7 @@ class Delivery:
 
     __slots__ = (
         *("at_ms", "due_ms", "failures", "is_logged", "key", "name", "running"),
-        *("guard", "life", "suspect", "troubles", "why_dead"),
+        *("guard", "life", "suspect", "undelivered", "why_dead"),
     )
 
     def __init__(self, name: str, key: Key, due_ms: int) -> None:
@@ -39,7 +39,7 @@ class Delivery:
         """Consecutive failures of the agent's own code."""
         self.why_dead = ""
         """If set, the next turn makes it a dead letter with this reason, and runs no user code."""
-        self.troubles = 0
+        self.undelivered = 0
         """Consecutive infrastructure failures."""
         self.running = False
         self.is_logged = False

@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import LimitExceeded, NotFound, UsageError
-from quorate.core.pagination import Budget, Page
+from quorate.core.pagination import Page, PageBudget
 from quorate.core.value_checks import check_text
 from quorate.hosts.agents.runs.child_links import described_children
 from quorate.hosts.agents.runs.index import (
@@ -130,7 +130,7 @@ class Listing:
         is_indexed = newest or (is_filtered and group.own_loop.is_free())
         if newest:
             group.own_loop.check()
-        found, budget, last = list[Run[Any]](), Budget(self._limit), ""
+        found, budget, last = list[Run[Any]](), PageBudget(self._limit), ""
         revision = group.machine.revision
         while True:
             if is_indexed:
@@ -180,7 +180,7 @@ class Listing:
 
 
 async def describe_all(
-    runs: Iterable[Run[Any]], budget: Budget | None = None
+    runs: Iterable[Run[Any]], budget: PageBudget | None = None
 ) -> tuple[list[dict[str, Any]], bool]:
     """Describe runs in slices, without those that are deleted meanwhile.
 

@@ -248,7 +248,7 @@ class StepRunner:
         """Make one attempt and return its encoded result. A turn is interrupted by its message."""
         name, (fn, args, _, timeout_s, undo, _, _) = job.name, job.call
         if not self._activation.holds:
-            await _stoppable(job, stop, self._until_sure())
+            await _stoppable(job, stop, self._wait_for_ownership())
         job.attempt_ms = self._journal.now_ms()
         job.began_ms = job.began_ms or job.attempt_ms
         id_, voice = self._journal.request_id(name), StepOutput(self.pieces, name)
@@ -361,7 +361,7 @@ class StepRunner:
                 out_of_reach[error] = self._activation.name
             raise
 
-    async def _until_sure(self) -> None:
+    async def _wait_for_ownership(self) -> None:
         """Wait while another host may have the agent. Raises `Fenced`."""
         await self._activation.wait_holds()
 

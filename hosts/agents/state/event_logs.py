@@ -25,7 +25,7 @@ from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.port import EventReceipt
 from quorate.consistency.events.reader import EventIdIndex
-from quorate.consistency.events.store_adapter import BasePort
+from quorate.consistency.events.store_adapter import BaseLogPort
 from quorate.consistency.events.strong import NewEvent
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
@@ -97,7 +97,7 @@ class _Group:
         return await self._group.read_point("local" if here else level, timeout)
 
 
-class AgentPort(BasePort):
+class AgentPort(BaseLogPort):
     """`LogPort` over the state of one agent."""
 
     def __init__(

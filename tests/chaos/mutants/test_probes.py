@@ -12,7 +12,7 @@ import pytest
 from quorate.chaos.control.register import ControlRegister
 from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.mutants.find import first_seen, is_known
-from quorate.chaos.mutants.mutant import Live
+from quorate.chaos.mutants.mutant import LiveTest
 from quorate.chaos.mutants.probes import check_counting, check_holding
 from quorate.consistency.check.history import Event, pair
 from quorate.consistency.check.jsonl import dump
@@ -71,7 +71,7 @@ def test_the_first_counterexample_is_timed_from_the_first_operation(tmp_path: An
 
 
 def test_a_mutant_is_known_by_its_words() -> None:
-    plant = Live("", "register", "none", ("stale-read", "conflicts with"))
+    plant = LiveTest("", "register", "none", ("stale-read", "conflicts with"))
     assert is_known(plant, Anomaly("stale-read", "anything"))
     assert is_known(plant, Anomaly("host-failed", "its log conflicts with entry 3"))
     assert not is_known(plant, Anomaly("host-failed", "its disk is full"))

@@ -27,7 +27,7 @@ class ResumesInDoubt(MigrationSource):
         raise NotCommitted(f"agent {record.name!r} was not moved") from error
 
 
-class StaysBehind(Streams):
+class OrphanedExecution(Streams):
     """A stream's buffered items do not move with its agent."""
 
     async def carry(self, name: str, life: int, to: str, until: float) -> None:
@@ -75,7 +75,7 @@ IN_DOUBT = Mutant(
 
 
 STREAMS: tuple[Mutant, ...] = (
-    Mutant("stream-stays-behind", "agents", ((components, "Streams", StaysBehind),)),
+    Mutant("stream-stays-behind", "agents", ((components, "Streams", OrphanedExecution),)),
     Mutant("stream-loses-a-piece", "agents", ((streams, "StreamWriter", LosesAPiece),)),
     Mutant("stream-doubles-a-piece", "agents", ((streams, "StreamWriter", DoublesAPiece),)),
     Mutant("stream-begins-again", "agents", ((Activation, "end_streams", begins_again_unseen),)),

@@ -144,7 +144,7 @@ def run_move(step: str, affected: str, strategy: str, seed: int = 0) -> Report:
     options = Options(
         seed=seed,
         subjects=("agents",),
-        troubles=(),
+        faults=(),
         seconds=3.0,
         weather=LinkProfile(delay_min_s=0.0003, delay_max_s=0.003),
         more=more,

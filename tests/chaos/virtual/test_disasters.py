@@ -74,7 +74,7 @@ def test_an_injected_bug_is_found(plant, monkeypatch):
 
 def test_default_seeds_meet_every_disaster_and_rollback():
     plans = [BatchOptions(("mixed",)).options(seed) for seed in range(300)]
-    assert {trouble.kind for plan in plans for trouble in plan.troubles} >= {*DISASTERS, *ROLLBACKS}
+    assert {fault.kind for plan in plans for fault in plan.faults} >= {*DISASTERS, *ROLLBACKS}
     drawn = [plan for plan in plans if "disasters" in plan.subjects]
     assert 25 < len(drawn) < 70
     assert all(set(plan.subjects) == {"mixed", "disasters"} for plan in drawn)

@@ -175,7 +175,7 @@ def test_an_id_outlives_an_unknown_outcome(check: Call, monkeypatch: pytest.Monk
 
 
 def test_retried_increments_count_once_under_faults() -> None:
-    cluster = VirtualCluster(3, {}, seed=1, trouble="cuts", per_s=1.0)
+    cluster = VirtualCluster(3, {}, seed=1, nemesis="cuts", per_s=1.0)
 
     async def count(host: quorate.Host) -> None:
         for _ in range(30):

@@ -10,6 +10,6 @@ def test_faults_of_links_are_left_out_on_one_host(monkeypatch):
         "quorate.chaos.virtual.cluster.plan", lambda seed, kinds, *_: planned.append(kinds) or []
     )
     for count in (1, 3):
-        VirtualCluster(count, {}, seed=31, trouble="kills,cuts").loop.close()
+        VirtualCluster(count, {}, seed=31, nemesis="kills,cuts").loop.close()
     alone, three = map(set, planned)
     assert alone and alone == three - set(LINKS) != three

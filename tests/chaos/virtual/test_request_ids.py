@@ -55,7 +55,7 @@ async def test_one_id_is_one_write_on_all_hosts(cluster: VirtualCluster, /) -> N
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_request_that_is_retried_until_answered_happens_once(seed: int) -> None:
-    cluster = VirtualCluster(3, dict(FAST), seed=seed, trouble="kills,cuts", per_s=1.0)
+    cluster = VirtualCluster(3, dict(FAST), seed=seed, nemesis="kills,cuts", per_s=1.0)
     rng = random.Random(seed)
 
     async def request(number: int) -> None:

@@ -6,9 +6,9 @@ import pytest
 
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.records import (
+    ComputeFailure,
     DependencyVersion,
     Entry,
-    Failure,
     Flight,
     decode_bytes,
     encode_entry,
@@ -99,7 +99,9 @@ def test_records_come_back_and_strange_bytes_are_none() -> None:
     whole = Entry(b"v", True, 1, 2, 3, "a", seen)
     assert decode_bytes(encode_entry(whole)) == whole
     assert decode_bytes(encode_flight(Flight(b"id", "a"))) == Flight(b"id", "a")
-    assert decode_bytes(encode_failure(Failure(b"id", "K", "t"))) == Failure(b"id", "K", "t")
+    assert decode_bytes(encode_failure(ComputeFailure(b"id", "K", "t"))) == ComputeFailure(
+        b"id", "K", "t"
+    )
     for strange in (None, [], [2, "e"], [1, "e", 4], [1, "f"], [1, "q", 1], "x", {"a": 1}):
         assert decode_bytes(encode_value(strange)) is None
     assert decode_bytes(b"\xff\xff") is None

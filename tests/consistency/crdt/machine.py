@@ -22,53 +22,53 @@ def machine_of(make: Callable[..., Crdt]) -> type[RuleBasedStateMachine]:
     class Laws(RuleBasedStateMachine):
         def __init__(self) -> None:
             super().__init__()
-            self.story = Scenario(make)
+            self.scenario = Scenario(make)
 
         @initialize(whats=st.lists(st.tuples(WHO, WHAT, SMALL), min_size=3, max_size=5))
         def begin(self, whats: list[tuple[int, int, int]]) -> None:
             for who, what, small in whats:
-                self.story.operate(who, what, small, 1)
+                self.scenario.operate(who, what, small, 1)
 
         @rule(who=WHO, a=WHAT, b=SMALL, stamp=st.integers(1, 3))
         def operate(self, who: int, a: int, b: int, stamp: int) -> None:
-            self.story.operate(who, a, b, stamp)
+            self.scenario.operate(who, a, b, stamp)
 
         @rule(who=WHO, a=WHAT, b=SMALL, stamp=st.integers(1, 3))
         def operate_again(self, who: int, a: int, b: int, stamp: int) -> None:
-            self.story.operate(who, a, b, stamp)
+            self.scenario.operate(who, a, b, stamp)
 
         @rule(to=WHO, number=NUMBER)
         def deliver(self, to: int, number: int) -> None:
-            self.story.deliver(to, number)
+            self.scenario.deliver(to, number)
 
         @rule(to=WHO, first=NUMBER, second=NUMBER)
         def deliver_group(self, to: int, first: int, second: int) -> None:
-            self.story.deliver_group(to, first, second)
+            self.scenario.deliver_group(to, first, second)
 
         @rule(to=WHO, source=WHO)
         def sync(self, to: int, source: int) -> None:
-            self.story.sync(to, source)
+            self.scenario.sync(to, source)
 
         @rule(one=WHO, two=WHO, a=WHAT, b=SMALL, c=WHAT, d=SMALL)
         def race(self, one: int, two: int, a: int, b: int, c: int, d: int) -> None:
             """Two equal replicas diverge, one collects garbage, and then they merge."""
-            self.story.sync(one, two)
-            self.story.sync(two, one)
-            self.story.operate(one, a, b, 1)
-            self.story.operate(two, c, d, 1)
-            self.story.collect(two)
-            self.story.sync(one, two)
+            self.scenario.sync(one, two)
+            self.scenario.sync(two, one)
+            self.scenario.operate(one, a, b, 1)
+            self.scenario.operate(two, c, d, 1)
+            self.scenario.collect(two)
+            self.scenario.sync(one, two)
 
         @rule(to=WHO, number=NUMBER)
         def late(self, to: int, number: int) -> None:
             """The newer delta first, and a collection between the two."""
-            self.story.deliver(to, number)
-            self.story.collect(to)
-            self.story.deliver(to, number + 1)
+            self.scenario.deliver(to, number)
+            self.scenario.collect(to)
+            self.scenario.deliver(to, number + 1)
 
         @rule(who=WHO)
         def wipe(self, who: int) -> None:
-            self.story.wipe(who)
+            self.scenario.wipe(who)
 
         @rule(who=WHO, a=WHAT, b=SMALL)
         def forget(self, who: int, a: int, b: int) -> None:
@@ -76,19 +76,19 @@ def machine_of(make: Callable[..., Crdt]) -> type[RuleBasedStateMachine]:
             again.
             """
             for other in range(3):
-                self.story.sync(other, who)
-            self.story.forget(who)
-            self.story.operate(who, a, b, 2)
+                self.scenario.sync(other, who)
+            self.scenario.forget(who)
+            self.scenario.operate(who, a, b, 2)
 
         @rule(who=WHO)
         def collect(self, who: int) -> None:
-            self.story.collect(who)
+            self.scenario.collect(who)
 
         @rule()
         def laws(self) -> None:
-            self.story.check_laws()
+            self.scenario.check_laws()
 
         def teardown(self) -> None:
-            self.story.end()
+            self.scenario.end()
 
     return Laws

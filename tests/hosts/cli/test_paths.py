@@ -60,7 +60,7 @@ PARTS = (
         "members",
     ),
 )
-TROUBLE = (
+AWKWARD_NAMES = (
     *("..", ".", "...", "/", "//", "a/../b", "../members/c", "a//b", "/a", "a/", "a\nb", "\n"),
     *("%2F", "%", "a%2Fb", "a%252Fb", "?", "#", " ", "a b", "ö/ü", "a/state", "keys", "a/call"),
 )
@@ -70,7 +70,7 @@ def names(seed: int, count: int) -> list[str]:
     """Problematic names, and others built from problematic parts."""
     rng = random.Random(seed)
     made = ("".join(rng.choices(PARTS, k=rng.randint(1, 6))) for _ in range(count))
-    return [*TROUBLE, *made]
+    return [*AWKWARD_NAMES, *made]
 
 
 @pytest.mark.runner(run=asyncio.run)
@@ -84,7 +84,7 @@ async def test_every_name_reaches_the_operation_that_was_asked_for(tmp_path: Pat
         parts = operation.path.removeprefix("/v1/").split("/")
         for name in names(7, 60):
             given = {
-                re.sub(r"\W", "", part): name if rng.random() < 0.8 else rng.choice(TROUBLE)
+                re.sub(r"\W", "", part): name if rng.random() < 0.8 else rng.choice(AWKWARD_NAMES)
                 for part in parts
                 if part.startswith("{")
             }

@@ -137,7 +137,7 @@ async def test_a_client_skips_a_lost_host_that_turns_up(tmp_path):
         b = await site.cluster.restart("b", admin="127.0.0.1:0")
         async with quorate.connect(f"{site.admin},{b.admin_address}", **PATIENT) as client:
             await site.cluster.stop_host("a")
-            await until(lambda: "another group" in client._parts.link.trouble)
+            await until(lambda: "another group" in client._parts.link.last_error)
             await site.start(peers={}, listen=site.cluster.peers["a"])
             await client.kv.put("k", 1)
             assert client.statistics()["group_changes_total"] == 0

@@ -9,7 +9,7 @@ import asyncio
 import pytest
 
 from quorate.chaos.live.faults.catalogue import FAULTS, fault_of
-from quorate.chaos.live.faults.fault import Evidence
+from quorate.chaos.live.faults.fault import FaultEffect
 from quorate.chaos.process.errors import LabError
 from quorate.core.errors import UsageError
 from tests.chaos.live.faults.fake import FakeCluster, scene_of
@@ -27,10 +27,10 @@ CERTAIN = {"kill", "stop", "pause", "restart-all", "rolling-restart"}
 """What the kernel does, whatever the host thinks."""
 
 
-def lived(name: str, cluster: FakeCluster, seed: int, hold_s: float = 4.0) -> Evidence:
+def lived(name: str, cluster: FakeCluster, seed: int, hold_s: float = 4.0) -> FaultEffect:
     """Begin, hold, look, end."""
 
-    async def scenario() -> Evidence:
+    async def scenario() -> FaultEffect:
         scene, fault = scene_of(cluster, seed), fault_of(name)()
         told = await fault.begin(scene)
         assert set(told["hosts"]) <= set(cluster.hosts)

@@ -35,7 +35,7 @@ class Watch:
 
     def check(self, times: int = 1, **seen: Any) -> list[tuple[str, float]]:
         """The (remedy, throttle) of each action that this many checks produce."""
-        orders: list[RemedyAction] = []
+        actions: list[RemedyAction] = []
         for _ in range(times):
             self.at += 1.0
             self.turns += 1
@@ -54,8 +54,8 @@ class Watch:
                 "corrupt": "",
                 **seen,
             }
-            orders += evaluate(self.track, HealthSample(**given))
-        return [(order.remedy, order.throttle_s) for order in orders]
+            actions += evaluate(self.track, HealthSample(**given))
+        return [(action.remedy, action.throttle_s) for action in actions]
 
 
 # --- memory ---------------------------------------------------------------------------------------
@@ -73,15 +73,15 @@ def test_an_agent_that_uses_too_much_is_asked_to_clean_up_and_not_at_every_look(
 
 def test_an_agent_that_goes_up_and_down_around_the_line_is_cleaned_once() -> None:
     watch = Watch()
-    orders = [watch.check(used_bytes=(9 if n % 2 else 8.5) * MB) for n in range(20)]
-    assert sum(map(len, orders)) == 1
+    actions = [watch.check(used_bytes=(9 if n % 2 else 8.5) * MB) for n in range(20)]
+    assert sum(map(len, actions)) == 1
 
 
 def test_an_agent_that_stays_above_its_memory_limit_is_restarted() -> None:
     watch = Watch()
     seconds = int(CLEAN_AGAIN_S)
-    orders = watch.check(4 * seconds, used_bytes=12 * MB)
-    assert [remedy for remedy, _ in orders] == ["clean_up"] * 3 + ["restart"]
+    actions = watch.check(4 * seconds, used_bytes=12 * MB)
+    assert [remedy for remedy, _ in actions] == ["clean_up"] * 3 + ["restart"]
     assert watch.check(4 * seconds, used_bytes=int(9.5 * MB), allowed_bytes=10 * MB)
     assert "restart" not in [r for r, _ in watch.check(10 * seconds, used_bytes=int(9.5 * MB))]
 
@@ -155,8 +155,8 @@ def test_a_host_that_is_starved_itself_blames_nobody_for_what_did_not_happen() -
 
 def test_corrupted_state_is_restored_before_anything_else() -> None:
     watch = Watch()
-    orders = watch.check(corrupt="2 and 2 is 5", used_bytes=20 * MB, running_s=1e6)
-    assert orders == [("restore", 0.0)]
+    actions = watch.check(corrupt="2 and 2 is 5", used_bytes=20 * MB, running_s=1e6)
+    assert actions == [("restore", 0.0)]
 
 
 # --- restarts -------------------------------------------------------------------------------------
@@ -173,7 +173,7 @@ def test_restarts_come_later_and_later_and_end() -> None:
     assert [round(wait, 1) for wait in waits] == [0.0, 0.2, 0.4, 0.8, 1.6]
     assert restarts.delay_s(times, 61.0, 5, 60.0) is not None  # the window slid on
     assert restarts.delay_s([], 0.0, 1, 60.0) == 0.0
-    assert [restarts.trouble_s(n) for n in (1, 2, 3, 100)] == [0.2, 0.4, 0.8, 15.0]
+    assert [restarts.transient_backoff_s(n) for n in (1, 2, 3, 100)] == [0.2, 0.4, 0.8, 15.0]
 
 
 # --- weights --------------------------------------------------------------------------------------
