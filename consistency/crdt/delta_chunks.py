@@ -10,7 +10,7 @@ from the receiver's causal context.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.crdt.base import Crdt
@@ -38,6 +38,8 @@ depends on the number of elements rather than on their bytes."""
 Path = tuple[tuple[str, Crdt], ...]
 """The path through nested maps, as (key, child) pairs."""
 Leaf = tuple[Path, DotStore[Any]]
+Phase = Callable[[int, int], int | None]
+"""Adds an actor's dots above a number. Returns where the portion became full, or None."""
 
 
 class DeltaChunk(NamedTuple):
@@ -82,6 +84,7 @@ class _ChunkBuilder:
     def __init__(self, crdt: Crdt, bytes_max: int, seen: dict[int, Spans]) -> None:
         self._whole, self._seen = crdt, seen
         self._leaves = list(_leaves(crdt))
+        self._counters = [leaf for leaf in self._leaves if type(leaf[1]) in (GCounter, PnCounter)]
         self._bytes_max = bytes_max
         self._bytes = 0
         # Every portion of a map lists all its fields, so a large map must not need too many.
@@ -93,40 +96,29 @@ class _ChunkBuilder:
         for _, leaf in _leaves(self.part):
             leaf.settle()
 
-    def walk(self, tell: Any, actor: int, seq: int) -> tuple[int, int] | None:
-        """Call `tell(actor, seq)` for each actor from a cursor. Return where it stopped, or
-        None.
-        """
-        for one in self._whole.context.actors():
-            if one >= actor:
-                end: int | None = tell(one, seq if one == actor else 0)
-                if end is not None:
-                    return one, end
+    def walk(self, phase: Phase, first: int, seq: int) -> tuple[int, int] | None:
+        """Run a phase for each actor from a cursor. Return where it stopped, or None."""
+        for actor in self._whole.context.actors():
+            if actor >= first and (end := phase(actor, seq if actor == first else 0)) is not None:
+                return actor, end
         return None
 
-    def updates(self, actor: int, low: int, *, only_resets: bool = False) -> int | None:
+    def updates(self, actor: int, low: int) -> int | None:
         """Add the dots that the receiver has not seen, and mutable payloads that may be newer."""
         spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
         end: int | None = None
-        for seq, (path, leaf) in self._alive(actor, low, skip=seen):
+        for seq, (path, leaf) in _alive(self._leaves, actor, low, skip=seen):
             payload = leaf.dots[actor][seq]
-            version = leaf.version_of(payload)
-            known = bool(seen) and inside(seen, seq)
-            before_reset = leaf.before_reset(payload) if known and path else None
-            if before_reset is None and (only_resets or (known and version is None)):
-                continue
-            cost = _cost(path, payload)
-            if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
+            if seen and inside(seen, seq):
+                if leaf.version_of(payload) is None:
+                    continue
+                if path:
+                    payload = leaf.before_reset(payload) or payload
+            if not self._add((path, leaf), actor, seq, payload):
                 end = seq - 1
                 break
-            self._bytes += cost
-            self._dots_left -= 1
-            self._put(path, actor, seq, payload if only_resets else before_reset or payload)
-            if version is not None:  # also include its dot and that of its last change
-                self._cover(actor, (seq - 1, seq))
-                self._cover(actor, (version - 1, version))
         high = spans[-1] if end is None else end
-        if low < high and not only_resets:
+        if low < high:
             self._cover(actor, without(common(spans, (low, high)), seen))
         return end
 
@@ -136,7 +128,7 @@ class _ChunkBuilder:
         if not seen or low >= spans[-1]:
             return None
         both = common(common(spans, (low, spans[-1])), seen)
-        dead = without(both, _spans_of(seq for seq, _ in self._alive(actor, low)))
+        dead = without(both, _spans_of(seq for seq, _ in _alive(self._leaves, actor, low)))
         room = max(1, (self._bytes_max - self._bytes) // (2 * NUMBER_BYTES))
         included = dead[: 2 * room]
         self._bytes += len(included) * NUMBER_BYTES
@@ -144,28 +136,28 @@ class _ChunkBuilder:
         return included[-1] if len(included) < len(dead) else None
 
     def resets(self, actor: int, low: int) -> int | None:
-        """Add the resets that `updates` held back. This last phase needs no other leaves."""
-        self._leaves = [leaf for leaf in self._leaves if isinstance(leaf[1], GCounter | PnCounter)]
-        return self.updates(actor, low, only_resets=True)
+        """Add the resets that `updates` held back."""
+        seen = self._seen.get(actor, ())
+        for seq, (path, leaf) in _alive(self._counters, actor, low):
+            payload = leaf.dots[actor][seq]
+            held_back = path and inside(seen, seq) and leaf.before_reset(payload)
+            if held_back and not self._add((path, leaf), actor, seq, payload):
+                return seq - 1
+        return None
 
-    def _alive(self, actor: int, low: int, skip: Spans = ()) -> Iterable[tuple[int, Leaf]]:
-        """The actor's dots above `low`, in order, each with the leaf that has it. Dots in `skip`
-        may be left out if their payloads never change."""
-        having = [leaf for leaf in self._leaves if actor in leaf[1].dots]
-        if len(having) == 1:
-            only = having[0]
-            held = only[1].dots[actor]
-            seqs = sorted(held)
-            if low >= seqs[-1]:
-                return ()
-            if only[1].version_of(held[seqs[0]]) is not None:
-                skip = ()
-            return ((seq, only) for seq in _within(seqs, without((low, seqs[-1]), skip)))
-        found = [
-            (seq, at) for at, leaf in enumerate(having) for seq in leaf[1].dots[actor] if seq > low
-        ]
-        found.sort()
-        return ((seq, having[at]) for seq, at in found)
+    def _add(self, leaf: Leaf, actor: int, seq: int, payload: Any) -> bool:
+        """Add a dot, or return False if the portion is full."""
+        path, store = leaf
+        cost = _cost(path, payload)
+        if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
+            return False
+        self._bytes += cost
+        self._dots_left -= 1
+        self._put(path, actor, seq, payload)
+        if (version := store.version_of(payload)) is not None:
+            self._cover(actor, (seq - 1, seq))
+            self._cover(actor, (version - 1, version))  # the dot of its last change
+        return True
 
     def _cover(self, actor: int, spans: Spans) -> None:
         if spans:
@@ -180,6 +172,28 @@ class _ChunkBuilder:
                 like.code, _like(like, self.part.context)
             )
         cast("DotStore[Any]", home).put_dot(actor, seq, payload)
+
+
+def _alive(
+    leaves: list[Leaf], actor: int, low: int, skip: Spans = ()
+) -> Iterable[tuple[int, Leaf]]:
+    """The actor's dots above `low`, in order, each with the leaf that has it. Dots in `skip`
+    may be left out if their payloads never change."""
+    having = [leaf for leaf in leaves if actor in leaf[1].dots]
+    if len(having) == 1:
+        only = having[0]
+        held = only[1].dots[actor]
+        seqs = sorted(held)
+        if low >= seqs[-1]:
+            return ()
+        if only[1].version_of(held[seqs[0]]) is not None:
+            skip = ()
+        return ((seq, only) for seq in _within(seqs, without((low, seqs[-1]), skip)))
+    found = [
+        (seq, at) for at, leaf in enumerate(having) for seq in leaf[1].dots[actor] if seq > low
+    ]
+    found.sort()
+    return ((seq, having[at]) for seq, at in found)
 
 
 def _like(crdt: Crdt, context: CausalContext) -> Crdt:
