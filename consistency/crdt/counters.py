@@ -210,9 +210,9 @@ class _Counter(DotStore[Entry]):
     def version_of(self, payload: Entry) -> int | None:
         return payload[0]
 
-    def before_reset(self, payload: Entry) -> Entry | None:
-        last, total, floor_seq, _ = payload
-        return (last, total, 0, 0) if last == floor_seq else None
+    def is_reset(self, payload: Entry) -> bool:
+        last, _, floor_seq, _ = payload
+        return last == floor_seq
 
     def same_dot(self, actor: int, seq: int, mine: Entry, theirs: Entry) -> bool:
         if mine == theirs:

@@ -109,11 +109,9 @@ class _ChunkBuilder:
         end: int | None = None
         for seq, (path, leaf) in _alive(self._leaves, actor, low, skip=seen):
             payload = leaf.dots[actor][seq]
-            if seen and inside(seen, seq):
-                if leaf.version_of(payload) is None:
-                    continue
-                if path:
-                    payload = leaf.before_reset(payload) or payload
+            is_known = seen and inside(seen, seq)
+            if is_known and (leaf.version_of(payload) is None or (path and leaf.is_reset(payload))):
+                continue
             if not self._add((path, leaf), actor, seq, payload):
                 end = seq - 1
                 break
@@ -140,7 +138,7 @@ class _ChunkBuilder:
         seen = self._seen.get(actor, ())
         for seq, (path, leaf) in _alive(self._counters, actor, low):
             payload = leaf.dots[actor][seq]
-            held_back = path and inside(seen, seq) and leaf.before_reset(payload)
+            held_back = path and inside(seen, seq) and leaf.is_reset(payload)
             if held_back and not self._add((path, leaf), actor, seq, payload):
                 return seq - 1
         return None

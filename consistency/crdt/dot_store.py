@@ -51,9 +51,9 @@ class DotStore(Crdt, Generic[P]):
         """Return the sequence number of a mutable payload's last change, or None if immutable."""
         return None
 
-    def before_reset(self, payload: P) -> P | None:
-        """Return an earlier version of a payload that a reset hides, or None if it is visible."""
-        return None
+    def is_reset(self, payload: P) -> bool:
+        """Return whether a reset hides the whole payload."""
+        return False
 
     def same_dot(self, actor: int, seq: int, mine: P, theirs: P) -> bool:
         """Join the payloads of a dot that is live on both sides. Return whether ours changed."""

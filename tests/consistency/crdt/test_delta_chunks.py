@@ -58,10 +58,8 @@ def test_injected_bug_portions_bounded_by_bytes_only(monkeypatch):
 
 
 def test_injected_bug_known_elements_are_examined(monkeypatch):
-    alive = delta_chunks._ChunkBuilder._alive
-    monkeypatch.setattr(
-        delta_chunks._ChunkBuilder, "_alive", lambda cut, *args, skip=(): alive(cut, *args)
-    )
+    alive = delta_chunks._alive
+    monkeypatch.setattr(delta_chunks, "_alive", lambda *args, skip=(): alive(*args))
     assert most_visits(monkeypatch, "sequence", known=ELEMENTS - 10) > VISITS_MAX
 
 
@@ -76,3 +74,16 @@ def test_a_counter_that_was_removed_and_incremented_stays_visible_during_a_trans
         target.merge(part)
         assert "k" in target.value()
     assert target.value() == {"k": 1}
+
+
+def test_a_counter_that_both_replicas_removed_stays_absent_during_a_transfer():
+    source, target = BY_KIND["or_map"](), BY_KIND["or_map"]()
+    target.merge(source.operate("update", ["k", "pn_counter", "increment", [4]], ACTOR, 1, 1))
+    target.operate("remove", ["k"], ACTOR + 1, 1, 2)
+    source.operate("update", ["k", "pn_counter", "increment", [100]], ACTOR, 2, 2)
+    source.operate("remove", ["k"], ACTOR, 3, 3)
+    seen, after = target.context.copy(), delta_chunks.START
+    while after is not None:
+        part, after = delta_chunks.portion(source, 1, after=after, seen=seen)
+        target.merge(part)
+        assert target.value() == {}
