@@ -15,7 +15,7 @@ from quorate.hosts.model.message import Message
 class Route:
     """The destination of this host's messages to one agent, and counts of unconfirmed messages."""
 
-    __slots__ = ("asks", "host", "tells", "tells_seen", "used_at")
+    __slots__ = ("asks", "has_priorities", "host", "tells", "tells_seen", "used_at")
 
     def __init__(self, host: str) -> None:
         self.host = host
@@ -25,6 +25,8 @@ class Route:
         """The number of tells sent along this route."""
         self.tells_seen = 0
         """The number of those tells that certainly arrived, because a later ask was answered."""
+        self.has_priorities = False
+        """An ask may have overtaken tells in the mailbox, so its answer confirms none."""
         self.used_at = 0.0
 
     @property
@@ -35,7 +37,7 @@ class Route:
     def on_answered(self, tells_before: int) -> None:
         """Record the reply to an ask that was sent after `tells_before` tells."""
         self.asks -= 1
-        if tells_before > self.tells_seen:
+        if tells_before > self.tells_seen and not self.has_priorities:
             self.tells_seen = tells_before
 
 

@@ -160,6 +160,8 @@ class MessageRouter:
             self.end_badly(target, message, error)
             return
         route.used_at = self._clock()
+        if message.options and "priority" in message.options:
+            route.has_priorities = True
         if message.kind == "ask":
             route.asks += 1
             if isinstance(message, OutgoingMessage):

@@ -71,3 +71,33 @@ async def test_a_delayed_call_is_refused_only_if_overtaken(monkeypatch, route, i
         await asyncio.wait([first])
         assert await notebook.read() == ["second" if is_overtaken else "first"]
         assert isinstance(first.exception(), quorate.NotCommitted) == is_overtaken
+
+
+class SlowNotebook(Notebook):
+    async def append_slowly(self, line: str, seconds: float) -> None:
+        await asyncio.sleep(seconds)  # tidy-ok: virtual time
+        await self.append(line)
+
+
+@pytest.mark.parametrize("target", ["b", "c"])
+@pytest.mark.parametrize(("tell_priority", "ask_priority"), [("low", "normal"), ("normal", "high")])
+async def test_waiting_tells_survive_a_move(monkeypatch, target, tell_priority, ask_priority):
+    """The reply to an ask that overtook them does not show that they have left the mailbox."""
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(SlowNotebook)
+            await host.agents.ready()
+        agents, sender = cluster.hosts["a"].agents, cluster.hosts["c"]
+        await (await agents.start(SlowNotebook, "notes", hints={"host": "a"})).read()
+        notebook = sender.agents.get("notes").options(priority=tell_priority)
+        lines = [str(number) for number in range(100)]
+        for line in lines:
+            notebook.tell.append_slowly(line, 0.02)
+        await notebook.options(priority=ask_priority).read()
+        deliver = delay_envelopes(monkeypatch, "a", target)
+        await agents.move("notes", target)
+        await asyncio.sleep(0.1)  # tidy-ok: virtual time
+        notebook.tell.append("last")
+        await asyncio.sleep(0.1)  # tidy-ok: virtual time
+        deliver()
+        assert await notebook.read() == [*lines, "last"]
