@@ -42,7 +42,7 @@ def porcupine() -> Path:
         pytest.skip(str(error))
 
 
-def decode_owner(porcupine: Path, files: list[Path]) -> dict[str, str]:
+def verdicts_of(porcupine: Path, files: list[Path]) -> dict[str, str]:
     """File -> Porcupine's word."""
     words: dict[str, str] = {}
     for at in range(0, len(files), FILES_MAX):
@@ -65,7 +65,7 @@ def compare(porcupine: Path, folder: Path, histories: Mapping[str, list[Event]])
         file = folder / f"{name}.jsonl"
         file.write_text("".join(map(dump, events)), encoding="utf-8")
         files.append(file)
-    theirs = decode_owner(porcupine, files)
+    theirs = verdicts_of(porcupine, files)
     ours = {
         str(file): check("register", load(file.read_bytes().splitlines(keepends=True))).verdict
         for file in files
@@ -89,7 +89,7 @@ def test_a_correct_register_holds_and_each_fault_shows(porcupine: Path, tmp_path
     histories = {f"{systems.draw(seed).fault}-{seed}": systems.run(seed) for seed in range(120)}
     for name, events in histories.items():
         (tmp_path / f"{name}.jsonl").write_text("".join(map(dump, events)), encoding="utf-8")
-    words = decode_owner(porcupine, sorted(tmp_path.iterdir()))
+    words = verdicts_of(porcupine, sorted(tmp_path.iterdir()))
     found: dict[str, set[str]] = {}
     for path, word in words.items():
         found.setdefault(Path(path).stem.rpartition("-")[0], set()).add(word)
@@ -182,7 +182,7 @@ ODD: dict[str, tuple[str, list[Event]]] = {
 def test_porcupine_gives_the_known_verdicts_on_edge_cases(porcupine: Path, tmp_path: Path) -> None:
     names = {f"{at}": name for at, name in enumerate(ODD)}
     compare(porcupine, tmp_path, {at: ODD[name][1] for at, name in names.items()})
-    words = decode_owner(porcupine, sorted(tmp_path.iterdir()))
+    words = verdicts_of(porcupine, sorted(tmp_path.iterdir()))
     assert {names[Path(path).stem]: word for path, word in words.items()} == {
         name: word for name, (word, _) in ODD.items()
     }
