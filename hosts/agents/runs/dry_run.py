@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from quorate.core.tasks import shield
 from quorate.hosts.agents.runs.replay.body import Body
-from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow
 from quorate.hosts.model.stored_values import loaded
 
@@ -49,4 +48,4 @@ async def dry_run(
     try:
         return (await shield(body.start(agent, nullcontext()))).mismatch, body.warning
     finally:
-        body.sequencer.end(Outcome())
+        body.discard()

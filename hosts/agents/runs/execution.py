@@ -344,7 +344,7 @@ class RunExecution:
         steps = labels(body.sequencer.unfinished())
         self._unfinished = f"; its clean-up did not end within {CLEAN_UP_S:g} s"
         self._unfinished += f" (unfinished: {steps})" if steps else ""
-        body.sequencer.end(Outcome())
+        body.discard()
 
     def active(self) -> Active | None:
         """Return the work in progress, or None before the body has started."""
@@ -375,7 +375,7 @@ class RunExecution:
         if self._executor is not None:
             self._executor.stop()
         if self._body is not None:
-            self._body.sequencer.end(Outcome())
+            self._body.discard()
         if self._deadline is not None:
             self._deadline.cancel()
         if self._replay_timer is not None:

@@ -11,8 +11,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import lru_cache, partial
 from hashlib import blake2b
 from pathlib import Path
-from types import CodeType
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from types import CodeType, TracebackType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 from zlib import crc32
 
 from quorate.core import codec, typed
@@ -58,6 +58,17 @@ class _ContinueAsNew(BaseException):
     def __init__(self, arguments: bytes) -> None:
         super().__init__("quorate.continue_as_new() was called")
         self.arguments = arguments
+
+
+class _TaskFailure(NamedTuple):
+    """The last task that a recorded error has ended."""
+
+    task: asyncio.Task[Any] | None
+    error: BaseException
+    traceback: TracebackType | None
+    """That of `error` when the task ended. It changes if another task raises the error again."""
+    related: set[object]
+    """The siblings and children of all tasks that the error has ended."""
 
 
 @lru_cache(maxsize=1024)
@@ -123,8 +134,8 @@ class Body:
         self._sections: Counter[str] = Counter()
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
-        self._task_failures: dict[int, tuple[object, set[object]]] = {}
-        """By row: the last task that its result ended, and the siblings and children of all."""
+        self._task_failures: dict[int, _TaskFailure] = {}
+        """By the number of the error's row."""
         self.sequencer.scheduler.on_task_error = self._on_task_error
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
@@ -133,6 +144,13 @@ class Body:
         """Start the method on `agent`, inside `around`, and return its outcome."""
         self.sequencer.start(f"{self.id} {self.generation}", self._main(agent, around))
         return self.sequencer.outcome
+
+    def discard(self) -> None:
+        """End this execution without an outcome."""
+        self.sequencer.end(Outcome())
+        # A later execution may handle these errors, so asyncio must not log them as unretrieved.
+        for failure in self._task_failures.values():
+            setattr(failure.task, UNRETRIEVED, False)
 
     # --- the main task ----------------------------------------------------------------------------
 
@@ -197,18 +215,21 @@ class Body:
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
         # Later failures of other tasks are causes too, if no task got to handle them.
         causes, abandoned = set(self._causes(error, set())), set[object]()
-        for number, (task, related) in sorted(self._task_failures.items()):
-            is_unseen = abandoned and getattr(task, UNRETRIEVED)
-            if number in causes or related & abandoned or is_unseen:
+        for number, failure in sorted(self._task_failures.items()):
+            is_unseen = abandoned and getattr(failure.task, UNRETRIEVED)
+            is_caught = failure.error.__traceback__ is not failure.traceback
+            if number in causes or is_unseen or (failure.related & abandoned and not is_caught):
                 causes.add(number)
-                abandoned |= related
+                abandoned |= failure.related
         return Outcome(error=error, causes=tuple(causes))
 
     def _on_task_error(self, strand: BodyTask, error: BaseException) -> None:
         for number in self._causes(error, set()):
-            _, related = self._task_failures.get(number, (None, set[object]()))
-            related |= {strand.siblings, strand.children(None)}
-            self._task_failures[number] = strand.task, related
+            related = {strand.siblings, strand.child_group(None)}
+            if earlier := self._task_failures.get(number):
+                related |= earlier.related
+            failure = _TaskFailure(strand.task, error, error.__traceback__, related)
+            self._task_failures[number] = failure
 
     def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int, None, None]:
         """Yield the numbers of the rows whose results led to this exception."""

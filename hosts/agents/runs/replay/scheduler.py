@@ -304,7 +304,7 @@ class BodyScheduler:
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
         strand = BodyTask(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
         strand.cleans_up |= sys.exception() is not None
-        strand.siblings = parent.children(sys.exception())
+        strand.siblings = parent.child_group(sys.exception())
         strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
             self._unordered.setdefault(unordered, []).append(strand)

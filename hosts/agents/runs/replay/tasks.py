@@ -66,7 +66,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
     cleans_up = False
     """It was created while an exception was being handled."""
     siblings: object = None
-    """The `children` of its parent that it belongs to."""
+    """The `child_group` of its parent that it belongs to."""
     waits_for_own_event = False
     """It does nothing but wait for an event that only the body can set."""
     race = 0
@@ -104,7 +104,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
     def belongs_to(self, scheduler: Scheduler) -> bool:
         return self._scheduler is scheduler
 
-    def children(self, handled: BaseException | None) -> object:
+    def child_group(self, handled: BaseException | None) -> object:
         """Identify the tasks that this one creates while it handles that exception, or none."""
         return self.id, id(handled)
 

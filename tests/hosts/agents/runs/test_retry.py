@@ -1,6 +1,7 @@
 """What `retry()` repeats and what it keeps when a body has several tasks."""
 
 import asyncio
+import gc
 from contextlib import suppress
 
 import pytest
@@ -196,3 +197,38 @@ async def test_a_receive_times_out_while_the_message_of_another_task_is_reserved
         assert EFFECTS[-1] == "remind"
         await one.replay()
         assert await one.run == ["tea", None]
+
+
+@pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather])
+@pytest.mark.parametrize("fails_after_s", [0.5, 2, 4])
+async def test_a_background_failure_that_the_cleanup_caught_stays(start, fails_after_s):
+    async def body(_):
+        card = start(fails_once("card", fails_after_s))
+        try:
+            await fails_once("ship", 1)
+        finally:
+            await quorate.sleep(2)
+            try:
+                await card
+            except ConnectionError:
+                await step("invoice")
+
+    assert await retried(body) == ["ship"]
+
+
+async def test_a_failure_that_a_later_execution_handles_is_not_reported_as_unretrieved():
+    async def body(_):
+        mail = asyncio.ensure_future(fails_once("mail"))
+        await quorate.receive("go")
+        with suppress(ConnectionError):
+            await mail
+        return "handled"
+
+    EFFECTS.clear()
+    async with stage(3) as one:  # raises whatever asyncio reports
+        await one.start(body, wait_s=1)
+        await one.replay()
+        await one.run.send("go", 1)
+        assert await one.run == "handled"
+        gc.collect()
+        await pause(1)
