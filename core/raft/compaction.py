@@ -14,13 +14,13 @@ from quorate.core.clock import Clock
 from quorate.core.errors import CorruptStorage
 from quorate.core.raft.journal_records import BASE_INDEX, REPLACE
 from quorate.core.raft.node import RaftNode
-from quorate.core.raft.state import ReplicatedState
+from quorate.core.raft.state_adapter import StateAdapter
 
 FLUSH_INTERVAL_S = 1.0
 COMPACT_SLICE_ENTRIES = 5_000
 
 
-def align(node: RaftNode, state: ReplicatedState) -> None:
+def align(node: RaftNode, state: StateAdapter) -> None:
     """Reconcile the log with the state at startup. Applied entries count as committed.
 
     A log that ends before the state has lost its last writes, and the folder is in doubt until they
@@ -51,7 +51,7 @@ class LogCompactor:
     """Flushes and compacts for one member. Entries after `held_index()` are still needed."""
 
     node: RaftNode
-    state: ReplicatedState
+    state: StateAdapter
     held_index: Callable[[], int | None]
     clock: Clock
     on_flushed: Callable[[Exception | None], None]

@@ -30,7 +30,8 @@ from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.reads import ReadPoints
 from quorate.core.raft.reject_reasons import Refusal
 from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender, SnapshotSweeper
-from quorate.core.raft.state import ReplicatedState, Snapshot
+from quorate.core.raft.state import Snapshot
+from quorate.core.raft.state_adapter import StateAdapter
 
 STORAGE_RETRY_S = 0.5
 SNAPSHOT_CHECK_S = 1.0
@@ -50,7 +51,7 @@ class RaftDriver:
         *,
         host_id: str,
         journal: Journal,
-        state: ReplicatedState,
+        state: StateAdapter,
         net: Net,
         clock: Clock,
         scheduler: Scheduler,

@@ -16,7 +16,8 @@ from quorate.core.errors import StorageFull, UsageError
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.progress import Mode, Progress, Transfer
-from quorate.core.raft.state import ReplicatedState, Snapshot
+from quorate.core.raft.state import Snapshot
+from quorate.core.raft.state_adapter import StateAdapter
 
 FAILED_TRANSFER_PAUSE_S = 2.0
 """A follower that could not use a snapshot is offered one again after this long."""
@@ -31,7 +32,7 @@ Send = Callable[[str, Message], object]
 class SnapshotSender:
     """The leader's side."""
 
-    def __init__(self, node: RaftNode, state: ReplicatedState, send: Send) -> None:
+    def __init__(self, node: RaftNode, state: StateAdapter, send: Send) -> None:
         self._node = node
         self._state = state
         self._send = send
@@ -174,7 +175,7 @@ class SnapshotReceiver:
     def __init__(
         self,
         node: RaftNode,
-        state: ReplicatedState,
+        state: StateAdapter,
         send: Send,
         on_verified: Callable[[Snapshot, str], None],
     ) -> None:
@@ -279,7 +280,7 @@ class SnapshotSweeper:
     """
 
     def __init__(
-        self, state: ReplicatedState, sender: SnapshotSender, receiver: SnapshotReceiver
+        self, state: StateAdapter, sender: SnapshotSender, receiver: SnapshotReceiver
     ) -> None:
         self._state = state
         self._sender = sender

@@ -1,9 +1,10 @@
-"""Implements `ReplicatedState` with a state machine, a state store, a storage engine and snapshots.
+"""The replicated state: a state machine, a state store, a storage engine and snapshots.
 
 Engines and snapshots are passed in, so the same code runs on LMDB and in the simulator.
 
 Invariants:
 
+- `apply` is called once for each committed entry, in order.
 - Applied changes and the applied index become durable in one transaction.
 - A snapshot holds exactly the durable state at its index.
 - After `switch`, the machine continues from the received state, and nothing of the old remains.
@@ -45,7 +46,7 @@ class Generations(Protocol):
 
 
 class StateAdapter:
-    """The implementation of `ReplicatedState`. It is used from the owning thread."""
+    """The replicated state as the Raft driver sees it. It is used from the owning thread."""
 
     def __init__(
         self,
@@ -73,22 +74,27 @@ class StateAdapter:
 
     @property
     def durable_index(self) -> int:
+        """The applied index that a restart would find."""
         return self._durable[0]
 
     @property
     def dirty(self) -> bool:
+        """Whether any applied entry is not yet durable."""
         return self._durable[0] < self.machine.applied_index
 
     @property
     def wants_flush(self) -> bool:
+        """Whether enough changes have accumulated that a flush should start now."""
         return self.store.wants_flush
 
     @property
     def overloaded(self) -> bool:
+        """Whether the unflushed changes are at their limit, so applying must wait for a flush."""
         return self.store.overloaded
 
     @property
     def entry_writes(self) -> int:
+        """About how many rows the last applied entry wrote or deleted."""
         return self.machine.entry_writes
 
     def apply(self, index: int, term: int, batches: list[bytes]) -> Results:
@@ -138,6 +144,7 @@ class StateAdapter:
         self.flush(flushed)
 
     def export(self, configuration_at: Callable[[int], Configuration], done: Done) -> None:
+        """Create a snapshot of the durable state, which `latest()` then returns."""
         if self._flushing:  # what is on disk is uncertain until the flush ends
             self._after_flush.append(lambda: self.export(configuration_at, done))
             return
@@ -150,19 +157,27 @@ class StateAdapter:
         return None if manifest is None else _from_manifest(manifest)
 
     def read(self, snapshot_id: str, offset: int, length: int) -> bytes | None:
+        """Read bytes of a local snapshot, or return None if it no longer exists."""
         return self.snapshots.read(snapshot_id, offset, length)
 
     # --- receiving snapshots ----------------------------------------------------------------------
 
     def begin_receive(self, snapshot: Snapshot) -> int:
+        """Start or resume receiving a snapshot, and return the next offset needed."""
         return self.snapshots.begin_receive(_to_manifest(snapshot))
 
     def write(self, snapshot_id: str, offset: int, data: bytes) -> int:
+        """Write received bytes, and return the next offset needed. Other offsets are ignored."""
         return self.snapshots.write(snapshot_id, offset, data)
 
     def prepare(
         self, snapshot: Snapshot, done: Callable[[str | None, Exception | None], None]
     ) -> None:
+        """Verify the received bytes and build a state generation from them.
+
+        Calls `done(generation, None)` or `done(None, error)`.
+        """
+
         def finished(error: Exception | None) -> None:
             if error is not None:
                 done(None, error)
@@ -173,9 +188,11 @@ class StateAdapter:
 
     @property
     def can_switch(self) -> bool:
+        """Whether `switch` would return without waiting for a copy of the present state."""
         return not self._engine.is_copying
 
     def switch(self, generation: str) -> None:
+        """Switch to the prepared generation, which the journal already names."""
         self._generation = generation
         self._engine = self._generations.open(generation)
         self.store.replace(self._engine).close()
@@ -184,6 +201,7 @@ class StateAdapter:
         self._generations.remove_others(generation)
 
     def discard_snapshots(self) -> None:
+        """Delete all snapshots, and any generation that was prepared but never switched to."""
         self.snapshots.discard()
         self._generations.remove_others(self._generation)
 

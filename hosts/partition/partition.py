@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Protocol
 
+from quorate.consistency.merkle import initiator
 from quorate.core.clock import Clock, Scheduler, Timer
 from quorate.core.errors import Stopped
 from quorate.core.group.applied_signal import AppliedSignal
@@ -19,7 +20,6 @@ from quorate.hosts.partition.reconciliation import (
     OVERWRITTEN,
     ChangedKeys,
     Diverged,
-    ExchangeLike,
     PartitionPositions,
     Reconciliation,
     Vector,
@@ -202,7 +202,7 @@ class Partition:
         if self._apart:
             self._met.append(found)
 
-    def on_exchange(self, report: ExchangeLike) -> None:
+    def on_exchange(self, report: initiator.Report) -> None:
         """Add a finished anti-entropy exchange to the open reports."""
         for running in self.open_reports:
             running.on_exchange(report)

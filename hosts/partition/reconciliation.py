@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from itertools import islice
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple
+
+from quorate.consistency.merkle import initiator
 
 Outcome = Literal["running", "complete", "interrupted"]
 VERSIONS_SHOWN_MAX = 16
@@ -47,17 +49,6 @@ class Diverged(NamedTuple):
             "winner": None if self.winner is None else self.winner._asdict(),
             "losers": [loser._asdict() for loser in self.losers],
         }
-
-
-class ExchangeLike(Protocol):
-    """The fields of `merkle.initiator.Report` that a reconciliation report uses."""
-
-    @property
-    def peer(self) -> str: ...
-    @property
-    def bytes_sent(self) -> int: ...
-    @property
-    def bytes_received(self) -> int: ...
 
 
 class Reconciliation:
@@ -125,7 +116,7 @@ class Reconciliation:
             if counts and peer in to and self.outcome == "running":
                 to[peer].add(place)
 
-    def on_exchange(self, report: ExchangeLike) -> None:
+    def on_exchange(self, report: initiator.Report) -> None:
         """Count a digest exchange with a peer."""
         traffic = self._traffic.get(report.peer)
         if traffic is None or self.outcome != "running":

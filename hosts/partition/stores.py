@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, cast
 
+from quorate.consistency.merkle import initiator
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.core import codec
 from quorate.core.clock import Scheduler
 from quorate.core.errors import UsageError
 from quorate.hosts.partition.partition import Partition
-from quorate.hosts.partition.reconciliation import Diverged, ExchangeLike, Version
+from quorate.hosts.partition.reconciliation import Diverged, Version
 from quorate.hosts.partition.view import Links, links_of
 from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
@@ -63,7 +64,7 @@ class PartitionStores:
             )
         )
 
-    def on_exchange(self, report: ExchangeLike) -> None:
+    def on_exchange(self, report: initiator.Report) -> None:
         self.partition.on_exchange(report)
 
     def _version(self, entry: RegisterEntry) -> Version:
