@@ -10,7 +10,7 @@ import os
 import random
 import time
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from quorate.core import platform
 
@@ -31,6 +31,15 @@ class Timer(Protocol):
     """A scheduled call that can be cancelled."""
 
     def cancel(self) -> object: ...
+
+
+class _NoTimer:
+    def cancel(self) -> None:
+        pass
+
+
+NO_TIMER: Final[Timer] = _NoTimer()
+"""Stands for a timer that is not scheduled. Cancelling it does nothing."""
 
 
 class Scheduler(Protocol):

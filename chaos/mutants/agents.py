@@ -12,6 +12,7 @@ from quorate.chaos.mutants.mutant import (
     live_only,
     mutant,
 )
+from quorate.core.clock import NO_TIMER
 from quorate.core.group import lease_keeper
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands, lease_clock, machine
@@ -114,7 +115,7 @@ def expire_in_any_term(lease: int, generation: int, term: int) -> Any:
 
 def expire_without_a_majority(self: Any) -> None:
     """A leader that is cut off proposes expiries, which makes late ones common."""
-    self._timer = None
+    self._timer = NO_TIMER
     if self._active_term and not self._stopped:
         self._expire(self._active_term, self._timer_at, True)
 

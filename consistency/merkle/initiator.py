@@ -16,7 +16,7 @@ from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.ports import Message, Send
 from quorate.consistency.merkle.steps import Round, Step
 from quorate.consistency.merkle.transfer import SyncStep
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import UsageError
 
 
@@ -92,7 +92,7 @@ class _Flight:
     def __init__(self, step: Step, message: Message) -> None:
         self.step, self.message = step, message
         self.tries = 0
-        self.timer: Timer | None = None
+        self.timer = NO_TIMER
 
 
 class ExchangeInitiator:
@@ -121,8 +121,8 @@ class ExchangeInitiator:
         self._using = 0
         self._requests = 0
         self._synced = False
-        self._paced: Timer | None = None
-        self._deadline: Timer | None = None
+        self._paced = NO_TIMER
+        self._deadline = NO_TIMER
         self._began_at = clock.monotonic()
         self.ended = False
         self.rounds = self.bytes_sent = self.bytes_received = 0
@@ -139,8 +139,7 @@ class ExchangeInitiator:
             return
         self.ended = True
         for timer in (self._deadline, self._paced, *(f.timer for f in self._flights.values())):
-            if timer is not None:
-                timer.cancel()
+            timer.cancel()
         self._flights.clear()
         self._waiting.clear()
         self._finished(self, self._report(why))
@@ -153,7 +152,7 @@ class ExchangeInitiator:
                 return
             wait_s = self._pacer.wait_s()
             if wait_s > 0:
-                if self._paced is None:
+                if self._paced is NO_TIMER:
                     self._paced = self._scheduler.call_later(wait_s, self._on_paced)
                 return
             step = self._waiting.popleft()
@@ -181,7 +180,7 @@ class ExchangeInitiator:
             self._pump()
 
     def _on_paced(self) -> None:
-        self._paced = None
+        self._paced = NO_TIMER
         self._pump()
 
     def _launch_durably(self, number: int, flight: _Flight) -> None:
@@ -216,8 +215,7 @@ class ExchangeInitiator:
         flight = self._flights.get(number)
         if flight is None or self.ended:
             return
-        if flight.timer is not None:
-            flight.timer.cancel()
+        flight.timer.cancel()
         try:
             self._use(number, flight, answer)
         except UsageError as error:

@@ -36,7 +36,7 @@ from quorate.consistency.replica.states import Vector
 from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.versions.hlc import HybridClock
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import QuorateError, Stopped
 from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.state_store import StateStore
@@ -74,7 +74,7 @@ class ReplicaComponents:
         """The ring, the members and the replica counts that `outgoing.routes` was made for."""
         self._hurried_at: dict[str, float] = {}
         """When each peer was last asked to push its progress at once."""
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self.hlc = HybridClock(clock, drift_max_ms=config.drift_max_ms)
         self.knowledge = ReplicationProgress()
         self.log = RedoLog(
@@ -236,8 +236,7 @@ class ReplicaComponents:
         self.log.stop()
         self.flusher.stop()
         self.collector.stop()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def close_cleanly(self) -> None:
         """Write the log and the states synchronously. Call it before `stop` in a clean shutdown.
@@ -361,7 +360,7 @@ class ReplicaComponents:
 
     def _tell_unread(self, store: str, key: str, text: str) -> None:
         """Tell the peers that this host cannot read an update."""
-        if self._timer is not None:
+        if self._timer is not NO_TIMER:
             for peer in self.key_owners.others():
                 self.send(peer, message("ack", v={}, unread=[store, key, text]), False)
 

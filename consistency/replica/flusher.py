@@ -19,7 +19,7 @@ from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.ring.placement import Ring
 from quorate.core import codec
-from quorate.core.clock import Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Scheduler
 from quorate.core.errors import StorageFull
 
 MARK = b"mark"
@@ -80,7 +80,7 @@ class Flusher:
         self._callbacks: list[Done] = []
         self._waiting: list[Done] = []
         self._again = False
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self.flushed_group = 0
         self._counts = {"flushes": 0, "full": 0}
 
@@ -90,11 +90,11 @@ class Flusher:
             return
         if self.key_states.dirty_keys >= self.config.flush_keys:
             self.flush(None)
-        elif self._timer is None:
+        elif self._timer is NO_TIMER:
             self._timer = self.scheduler.call_later(self.config.flush_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer = None
+        self._timer = NO_TIMER
         if not self._stopped:
             self.flush(None)
 
@@ -108,9 +108,8 @@ class Flusher:
         self._running = True
         if done is not None:
             self._callbacks.append(done)
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
         mark = self.snapshot()
         for held in self.key_states.stores.values():
             held.begin_flush()
@@ -209,8 +208,7 @@ class Flusher:
 
     def stop(self) -> None:
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def statistics(self) -> dict[str, Any]:
         return {**self._counts, "dirty_keys": self.key_states.dirty_keys, "running": self._running}

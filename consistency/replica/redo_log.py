@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.core.clock import Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Scheduler
 from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.engine import LogEngine, Writer
 
@@ -87,7 +87,7 @@ class RedoLog:
         self._last_bytes = 0
         """The size of the last group, which determines how long the next one waits."""
         self._stopped = False
-        self._retry: Timer | None = None
+        self._retry = NO_TIMER
         self._counts = {"groups": 0, "records": 0, "bytes": 0, "full": 0, "trimmed": 0}
 
     # --- reading ----------------------------------------------------------------------------------
@@ -189,7 +189,7 @@ class RedoLog:
 
     def _put(self) -> None:
         """Write and commit the group. This is retried if the disk is full."""
-        self._retry = None
+        self._retry = NO_TIMER
         if self._stopped:
             return
         writer = self._engine.writer()
@@ -307,8 +307,7 @@ class RedoLog:
     def stop(self) -> None:
         """Stop writing."""
         self._stopped = True
-        if self._retry is not None:
-            self._retry.cancel()
+        self._retry.cancel()
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -21,7 +21,7 @@ from quorate.consistency.ring.ports import HostReport, RebalancePort
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.codec import Malformed
 
 __all__ = ["Rebalancer", "RebalancerConfig", "RebalancerHooks"]
@@ -60,7 +60,7 @@ class Rebalancer:
         self.gaining = ShardAcquisition(self._site)
         self.dropping = ShardRelease(self._site)
         self.maintenance = RepairSchedule(self._site, self.gaining)
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._drained: list[Callable[[], None]] = []
         self.leaving = False
 
@@ -76,8 +76,7 @@ class Rebalancer:
     def stop(self) -> None:
         """Start no more work. The caller stops running exchanges through `Exchange.stop`."""
         self._site.running = False
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def _on_tick(self) -> None:
         if not self._site.running:

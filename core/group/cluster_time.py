@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Final
 
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.machine.timekeeping import TimeRecord
 
 # --------------------------------------------------------------------------------------------------
@@ -157,7 +157,7 @@ class ClusterTimers:
         self._scheduler = scheduler
         self._heap: list[tuple[int, int, ClusterTimer]] = []
         self._number = self._waiting = 0
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._stopped = False
         self._context = Context()
         """The shared timer must not carry the context variables of the caller that set it."""
@@ -191,9 +191,8 @@ class ClusterTimers:
 
     def reschedule(self) -> None:
         """Set the shared timer again, because the time or the earliest wait may have changed."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
         while self._heap and self._heap[0][2].callback is None:
             heapq.heappop(self._heap)
         if not self._heap or self._stopped:
@@ -205,7 +204,7 @@ class ClusterTimers:
         self._timer = self._context.copy().run(self._scheduler.call_later, delay_s, self._fire)
 
     def _fire(self) -> None:
-        self._timer, now_ms = None, self._time.now_ms()
+        self._timer, now_ms = NO_TIMER, self._time.now_ms()
         try:
             for _ in range(CALLS_AT_ONCE):
                 if not self._heap or self._heap[0][0] > now_ms or self._stopped:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Literal
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import InvariantBroken
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import Send
@@ -171,7 +171,7 @@ class DigestExchange:
         self.watch = DigestWatch(self.group.host_id, self.grace_s)
         self.verdict: Verdict = "in_service"
         self._wanted_at = NEVER
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._stopped = False
 
     def start(self) -> None:
@@ -239,8 +239,7 @@ class DigestExchange:
 
     def stop(self) -> None:
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def statistics(self) -> dict[str, object]:
         return {"verdict": self.verdict, **self.watch.statistics()}

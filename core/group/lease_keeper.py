@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, cast
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import NotCommitted, NotLeader, QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.leases import LEASES_PER_MESSAGE_MAX
@@ -50,15 +50,15 @@ class LeaseKeeper:
         self._group = group
         self._clock = LeaseClock()
         self._active_term = 0
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._timer_at = 0.0
-        self._retry: Timer | None = None
+        self._retry = NO_TIMER
         self._stopped = False
         self._sweeping = False
         self._checking_term = 0
         """The term in which a check for expiries waits for its round, or 0."""
         self._unconfirmed: list[Keepalive] = []
-        self._round_timer: Timer | None = None
+        self._round_timer = NO_TIMER
         self._round_at = 0.0
         self._next_round_at = float("-inf")
         group.requests.handle(KEEPALIVE, self.on_keepalive)
@@ -77,7 +77,7 @@ class LeaseKeeper:
 
     def _start(self) -> None:
         """Wait until all entries of earlier terms are applied, then restart every lease's TTL."""
-        self._retry = None
+        self._retry = NO_TIMER
         term = self._group.term
         if self._stopped or not self._group.leads:
             return
@@ -126,9 +126,8 @@ class LeaseKeeper:
         at = min(self._next_round_at, now + patience_s)
         if at <= now:
             self._confirm()
-        elif self._round_timer is None or at < self._round_at:
-            if self._round_timer is not None:
-                self._round_timer.cancel()
+        elif self._round_timer is NO_TIMER or at < self._round_at:
+            self._round_timer.cancel()
             self._round_at = at
             self._round_timer = self._group.scheduler.call_later(at - now, self._confirm)
 
@@ -142,9 +141,8 @@ class LeaseKeeper:
     # --- confirmation -----------------------------------------------------------------------------
 
     def _take_unconfirmed(self) -> list[Keepalive]:
-        if self._round_timer is not None:
-            self._round_timer.cancel()
-        taken, self._unconfirmed, self._round_timer = self._unconfirmed, [], None
+        self._round_timer.cancel()
+        taken, self._unconfirmed, self._round_timer = self._unconfirmed, [], NO_TIMER
         return taken
 
     def _confirm(self) -> None:
@@ -187,7 +185,7 @@ class LeaseKeeper:
             return
         now = self._group.clock.monotonic()
         at = max(at, now + SWEEP_MIN_S)
-        if self._timer is not None:
+        if self._timer is not NO_TIMER:
             if self._timer_at <= at:
                 return
             self._timer.cancel()
@@ -195,7 +193,7 @@ class LeaseKeeper:
         self._timer = self._group.scheduler.call_later(at - now, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer = None
+        self._timer = NO_TIMER
         if self._stopped or not self._active_term:
             return
         term, planned_at = self._active_term, self._timer_at
@@ -259,9 +257,8 @@ class LeaseKeeper:
         self._stopped = True
         self._active_term = 0
         _refuse(self._take_unconfirmed())
-        for timer in (self._timer, self._retry):
-            if timer is not None:
-                timer.cancel()
+        self._timer.cancel()
+        self._retry.cancel()
 
     def statistics(self) -> dict[str, object]:
         return {"active_term": self._active_term, **self._clock.statistics()}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final, cast
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.commands import REQUESTS_VERSION, turn_requests
@@ -28,7 +28,7 @@ class RequestIdExpiry:
         self._group = group
         self._generation = 0
         self._since = 0.0
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
 
     def start(self) -> None:
         """Start the periodic check."""
@@ -36,9 +36,8 @@ class RequestIdExpiry:
         self._timer = self._group.scheduler.call_later(CHECK_S, self._check)
 
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
 
     def _check(self) -> None:
         self._timer = self._group.scheduler.call_later(CHECK_S, self._check)
@@ -68,7 +67,7 @@ class RequestIdExpiry:
     def _forget(self) -> None:
         """Propose one cleanup after another until no old IDs remain."""
         machine = self._group.machine
-        if self._timer is not None and self._group.leads and machine.requests_to_forget:
+        if self._timer is not NO_TIMER and self._group.leads and machine.requests_to_forget:
             self._group.once.become_able()
             self._turn(machine.request_generation - 1)
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import NotLeader, QuorateError
 from quorate.core.group.cluster_time import ASK_TIME
 from quorate.core.group.group import Group
@@ -128,8 +128,8 @@ class TimeKeeper:
         self._term = 0
         """The term in which this host leads and has applied all earlier entries."""
         self._round: _Round | None = None
-        self._round_timer: Timer | None = None
-        self._expiry_timer: Timer | None = None
+        self._round_timer = NO_TIMER
+        self._expiry_timer = NO_TIMER
         self._expiry_ms = 0
         self._is_ticking = False
         self._tick_index = 0
@@ -169,10 +169,10 @@ class TimeKeeper:
 
     def stop(self) -> None:
         """Stop the leader's work. Safe to call twice."""
-        for timer in (self._round_timer, self._expiry_timer):
-            if timer is not None:
-                timer.cancel()
-        self._term, self._round, self._round_timer, self._expiry_timer = 0, None, None, None
+        self._round_timer.cancel()
+        self._expiry_timer.cancel()
+        self._round_timer = self._expiry_timer = NO_TIMER
+        self._term, self._round = 0, None
         self._answer(NotLeader("this host is not the leader", leader=self._group.leader))
 
     def _on_report(self, peer: str, args: list[Any], reply: Reply) -> None:
@@ -216,8 +216,7 @@ class TimeKeeper:
         return int(1000 * self._group.clock.monotonic())
 
     def _plan_round(self, delay_s: float, begin: Callable[[], None]) -> None:
-        if self._round_timer is not None:
-            self._round_timer.cancel()
+        self._round_timer.cancel()
         self._round_timer = self._group.scheduler.call_later(delay_s, begin)
 
     def _begin_round(self) -> None:
@@ -293,18 +292,18 @@ class TimeKeeper:
     # --- ticks -----------------------------------------------------------------------------------
 
     def _plan_expiry(self, due_ms: int) -> None:
-        if self._expiry_timer is not None:
+        if self._expiry_timer is not NO_TIMER:
             if self._expiry_ms <= due_ms:
                 return
             self._expiry_timer.cancel()
-            self._expiry_timer = None
+            self._expiry_timer = NO_TIMER
         wait_s = (due_ms - self._group.time.now_ms()) / 1000
         if wait_s <= ROUND_S:  # otherwise a later round plans it
             self._expiry_ms, wait_s = due_ms, max(wait_s, EXPIRY_PAUSE_S)
             self._expiry_timer = self._group.scheduler.call_later(wait_s, self._on_expiry_timer)
 
     def _on_expiry_timer(self) -> None:
-        self._expiry_timer = None
+        self._expiry_timer = NO_TIMER
         self._expire()
 
     def _expire(self) -> None:

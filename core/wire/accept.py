@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import ConfigError
 from quorate.core.forks import keep_from_children
 from quorate.core.wire import address as addresses
@@ -300,7 +301,7 @@ class Listener:
         self._shared = shared
         self._make = make
         self._tasks: set[asyncio.Task[None]] = set()
-        self._retry: asyncio.TimerHandle | None = None
+        self._retry = NO_TIMER
         self._closed = False
         self._listen()
 
@@ -358,8 +359,7 @@ class Listener:
     async def close(self) -> None:
         """Stop listening."""
         self._closed = True
-        if self._retry is not None:
-            self._retry.cancel()
+        self._retry.cancel()
         self._shared.loop.remove_reader(self._sock.fileno())
         self._sock.close()
         for task in list(self._tasks):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from quorate.core import codec
-from quorate.core.clock import Clock, SystemClock, fresh_random
+from quorate.core.clock import NO_TIMER, Clock, SystemClock, fresh_random
 from quorate.core.errors import ConfigError, UsageError
 from quorate.core.wire import address as addresses
 from quorate.core.wire import report
@@ -108,7 +108,7 @@ class Mesh:
         self._links: dict[str, Link] = {}
         self._listener: Listener | None = None
         self._address: str | None = None
-        self._ticker: asyncio.TimerHandle | None = None
+        self._ticker = NO_TIMER
         self._closing: set[asyncio.Task[None]] = set()
         self._shared: MeshState | None = None
         self._reception: InboundConnections | None = None
@@ -153,8 +153,7 @@ class Mesh:
     async def close(self) -> None:
         """Close everything; no hook is called from here on. Safe to call twice."""
         self._closed = True
-        if self._ticker is not None:
-            self._ticker.cancel()
+        self._ticker.cancel()
         listener, self._listener = self._listener, None
         if listener is not None:
             await listener.close()

@@ -23,7 +23,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, cast
 
 from quorate.core import codec
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import LimitExceeded
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
@@ -130,7 +130,7 @@ class Relay:
         """By sender, the targets of reported losses. A reconnect may have lost the report too."""
         self._checks = 0
         self._checked_at = self.clock.monotonic()
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
 
     def start(self, incarnation: int) -> None:
         """Begin to check the routes. `incarnation` must differ for each start of this host."""
@@ -139,8 +139,7 @@ class Relay:
 
     def stop(self) -> None:
         """Stop checking the routes. Safe to call twice."""
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def about(self) -> dict[str, int]:
         """Return the handshake field that announces support for relaying."""

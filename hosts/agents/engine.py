@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.clock import SystemClock, Timer
+from quorate.core.clock import NO_TIMER, SystemClock
 from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
 from quorate.hosts.agents.components import AgentComponents
 from quorate.hosts.agents.health.watchdog import LoopStall, Watchdog
@@ -60,8 +60,8 @@ class AgentEngine:
         self.live = self.parts.activations.live
         self.tenancy = self.parts.lease
         self._watchdog: Watchdog | None = None
-        self._beat: Timer | None = None
-        self._check_timer: Timer | None = None
+        self._beat = NO_TIMER
+        self._check_timer = NO_TIMER
         self.tell_blocked: Callable[[LoopStall], None] = lambda blocked: None
         self._beats = 0
         self._started = False
@@ -164,7 +164,7 @@ class AgentEngine:
             gone = [lease for lease, ttl_ms, _ in leases if ttl_ms == 0]
             if gone:
                 self._on_leases_gone(gone)
-            if self._check_timer is None and not self._stopped:  # host rows may have been added
+            if self._check_timer is NO_TIMER and not self._stopped:  # host rows may have been added
                 self._check_timer = self._group.scheduler.call_later(CHECK_S, self._on_check)
         changes, downs, message_keys = (
             effects.agent_changes,
@@ -216,7 +216,7 @@ class AgentEngine:
         parts.ownership.on_leases_gone(gone)
 
     def _on_check(self) -> None:
-        self._check_timer = None
+        self._check_timer = NO_TIMER
         self._check_hosts()
 
     def _check_hosts(self) -> None:
@@ -307,9 +307,8 @@ class AgentEngine:
         parts.lease.stop()
         parts.hosts.changed.stop()
         parts.calls.stop(failure)
-        for timer in (self._beat, self._check_timer):
-            if timer is not None:
-                timer.cancel()
+        self._beat.cancel()
+        self._check_timer.cancel()
         if self._watchdog is not None:
             self._watchdog.unlisten(self._on_blocked)
         for part in (

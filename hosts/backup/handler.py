@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.consistency.replica.import_export import CopiedStates, Piece
 from quorate.core import codec
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
     Overloaded,
     QuorateError,
@@ -41,7 +42,7 @@ from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
 
 if TYPE_CHECKING:
-    from quorate.core.clock import Timer
+    pass
 
 PREPARE, HOLD, RELEASE, COPY, ABOUT, STATES, CONFLICTS, PART, END = (
     f"backup.{name}"
@@ -66,7 +67,7 @@ class _ServedCopy:
     def __init__(self, copy: Copy) -> None:
         self.copy = copy
         self.states: CopiedStates | None = None
-        self.timer: Timer | None = None
+        self.timer = NO_TIMER
         self.long = b""
         """The last answer, if it was too long for one message."""
 
@@ -181,8 +182,7 @@ class BackupHandler:
 
     def _restart_idle_timer(self, number: int, served: _ServedCopy) -> None:
         """Restart the timer that deletes an idle copy."""
-        if served.timer is not None:
-            served.timer.cancel()
+        served.timer.cancel()
         served.timer = self._host.loop.call_later(
             IDLE_S, lambda: self._tasks.spawn(self._end([number]))
         )
@@ -220,8 +220,7 @@ class BackupHandler:
     async def _end(self, args: list[Any]) -> None:
         served = self._served.pop(int(args[0]), None)
         if served is not None:
-            if served.timer is not None:
-                served.timer.cancel()
+            served.timer.cancel()
             await served.copy.close()
 
     async def close(self) -> None:

@@ -17,6 +17,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.admission import LineStatistics
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
@@ -46,18 +47,17 @@ class History:
         self._group, self._loop = group, loop
         self._read = partial(_counters, group, stores, agents, queues)
         self._samples: deque[Sample] = deque(maxlen=STEPS + 2)
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = NO_TIMER
         self._is_stopped = False
         group.requests.handle(HISTORY, lambda peer, args, reply: reply(self._by_age()))
 
     def start(self) -> None:
-        if self._timer is None and not self._is_stopped:
+        if self._timer is NO_TIMER and not self._is_stopped:
             self._sample()
 
     def stop(self) -> None:
         self._is_stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def _sample(self) -> None:
         self._timer = self._loop.call_later(STEP_S, self._sample)

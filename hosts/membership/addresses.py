@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
 from pathlib import Path
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER, Timer
 from quorate.core.errors import ConfigError
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
@@ -189,7 +189,7 @@ class PeerBook:
         self._members: dict[str, str | None] = {}
         self._announced: dict[str, str] = {}
         self._joined = False
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._stopped = False
 
     def follow(self, configuration: Configuration) -> None:
@@ -207,7 +207,7 @@ class PeerBook:
                 self._mesh.add_peer(peer, address)
         if gone:
             self._call_later(self.LINGER_S, lambda: self._forget(gone))
-        if self._timer is None and not self._stopped:
+        if self._timer is NO_TIMER and not self._stopped:
             self._timer = self._call_later(self.TRY_S, self._on_timer)
 
     def on_about(self, peer: str, about: PeerMetadata) -> None:
@@ -261,7 +261,7 @@ class PeerBook:
         self._mesh.add_peer(peer, address)
 
     def _on_timer(self) -> None:
-        self._timer = None
+        self._timer = NO_TIMER
         if self._stopped:
             return
         for peer, now_at in self._mesh.peers.items():
@@ -301,8 +301,7 @@ class PeerBook:
 
     def stop(self) -> None:
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
 
 def _usable(peer: str, address: object) -> str | None:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.core.clock import Clock, Timer
+from quorate.core.clock import NO_TIMER, Clock, Timer
 from quorate.core.errors import InvariantBroken
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal_records import BASE_INDEX
@@ -128,7 +128,7 @@ class Bootstrap:
         self._quarantine = has_quarantined(folder.path)
         self._clock, self._call_later = clock, call_later
         self._began = clock.monotonic()
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._waits_for = ""
         self._last_logged = ""
         self._driver: RaftDriver | None = None
@@ -145,9 +145,8 @@ class Bootstrap:
         self._evaluate()
 
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
 
     @property
     def _configuration(self) -> Configuration:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER, Timer
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.datadir.folder import RESTORED
 from quorate.hosts.logs.host_log import HostLog
@@ -22,7 +22,7 @@ class CopiedFolderCheck:
     ) -> None:
         self._bootstrap, self._host_log = bootstrap, host_log
         self._call_later = call_later
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._logged: str | None = None
         self._stopped = False
 
@@ -48,9 +48,8 @@ class CopiedFolderCheck:
         self._cancel()
 
     def _cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
 
     def _check(self) -> None:
         self._timer = self._call_later(REPORT_AFTER_S, self._check)

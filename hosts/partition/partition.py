@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any, Protocol
 
 from quorate.consistency.merkle import initiator
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import Stopped
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.hosts.partition.reconciliation import (
@@ -99,7 +99,7 @@ class Partition:
         self._apart: dict[str, PartitionPositions] = {}
         self._met: deque[Diverged] = deque(maxlen=CHANGED_KEYS_MAX)
         self._notification = AppliedSignal(make_future)
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._stopped = self._calm = False
         self._reports_total = 0
         self._counts = dict.fromkeys(("partitioned", "healed"), 0)
@@ -218,8 +218,7 @@ class Partition:
             self._plan(calm=False)
 
     def _plan(self, *, calm: bool) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         self._calm = calm
         self._timer = self._scheduler.call_later(CALM_TICK_S if calm else TICK_S, self.look)
 
@@ -348,8 +347,7 @@ class Partition:
     def stop(self) -> None:
         """Stop polling and end all event iterators. Safe to call twice."""
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         self._notification.stop()
 
     def statistics(self) -> dict[str, object]:

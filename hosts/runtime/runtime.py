@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
 from quorate.consistency.cache.caches import Caches
-from quorate.core.clock import Clock, Scheduler, SystemClock
+from quorate.core.clock import NO_TIMER, Clock, Scheduler, SystemClock
 from quorate.core.errors import InvariantBroken, QuorateError, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.claims import Claims
@@ -125,7 +125,7 @@ class Runtime(Hooks):
         self.is_killed = False
         """Set by `Host.kill`, to end the wait of `hand_over_stores`."""
         self._majority_lost_at = math.inf
-        self._leader_poll: asyncio.TimerHandle | None = None
+        self._leader_poll = NO_TIMER
         self.host_log = HostLog(host_id, self.clock, cast(Scheduler, loop))
         self.reporter = Reporter(host_id, self.host_log)
         later = loop.call_later
@@ -499,8 +499,7 @@ class Runtime(Hooks):
         voters = self.configuration.voters
         reached = sum(voter == self.host_id or self.mesh.is_up(voter) for voter in voters)
         has_majority = reached >= self.configuration.quorum
-        if self._leader_poll is not None:
-            self._leader_poll.cancel()
+        self._leader_poll.cancel()
         if has_majority:
             self._majority_lost_at = math.inf
             self.group.on_quorum(True)
@@ -542,8 +541,7 @@ class Runtime(Hooks):
             monitor.stop()
         self.history.stop()
         self.relay.stop()
-        if self._leader_poll is not None:
-            self._leader_poll.cancel()
+        self._leader_poll.cancel()
         self._stop_work(failure)
         self.stores.be_quiet(failure)
         self.partition.stop()

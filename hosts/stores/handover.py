@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Timeout, UsageError
 from quorate.core.group.rpc import Reply, answer
 from quorate.hosts.runtime.runtime import Runtime
@@ -40,7 +40,7 @@ class HandOver:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._stay: Timer | None = None
+        self._stay = NO_TIMER
         runtime.group.requests.handle(HAND_OVER, self._on_request)
 
     async def before_removing(self, host_id: str, timeout_s: float) -> None:
@@ -79,8 +79,7 @@ class HandOver:
 
     async def _drain(self, timeout_s: float) -> bool:
         stores = self._runtime.stores
-        if self._stay is not None:
-            self._stay.cancel()
+        self._stay.cancel()
         self._stay = self._runtime.loop.call_later(timeout_s + GRACE_S, stores.stay)
         await stores.drain(timeout_s * DRAIN_RATIO)
         return True

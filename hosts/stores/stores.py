@@ -20,7 +20,7 @@ from quorate.consistency.store.context import StoreDependencies, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.tombstones import TombstoneCollector
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
     LimitExceeded,
     QuorateError,
@@ -55,8 +55,8 @@ class Stores(StoreNotifier):
         self._host = host
         self._kv = KV(host.group, NAMESPACE)
         self._open: StoreParts | None = None
-        self._beat: Timer | None = None
-        self._check_timer: Timer | None = None
+        self._beat = NO_TIMER
+        self._check_timer = NO_TIMER
         self._leaderless_since: float | None = host.clock.monotonic()
         self._proposing: asyncio.Task[None] | None = None
         self._ring_revision = 0
@@ -121,8 +121,7 @@ class Stores(StoreNotifier):
         """Take the ring and the store definitions from the group's state at once."""
         if self._open is None:
             self.start()
-        if self._check_timer is not None:
-            self._check_timer.cancel()
+        self._check_timer.cancel()
         self._catalog_changed = True
         self._check_now()
 
@@ -241,12 +240,12 @@ class Stores(StoreNotifier):
             else:  # perhaps a snapshot
                 self._catalog_changed |= machine.revision != self._applied_revision
             self._applied_revision = machine.revision
-            if self._check_timer is None and not self._stopped:
+            if self._check_timer is NO_TIMER and not self._stopped:
                 self._check_timer = self._host.loop.call_later(CHECK_S, self._check_now)
 
     def _check_now(self) -> None:
         """Apply changes to the ring record and the store definitions."""
-        self._check_timer = None
+        self._check_timer = NO_TIMER
         stores, machine = self._open, self._host.folder.state.machine
         if stores is None or self._stopped or machine.revision == self._checked_at:
             return
@@ -275,8 +274,7 @@ class Stores(StoreNotifier):
 
         On the leader, also update the ring.
         """
-        if self._beat is not None:
-            self._beat.cancel()
+        self._beat.cancel()
         stores, host = self._open, self._host
         if stores is None or self._stopped:
             return
@@ -376,9 +374,8 @@ class Stores(StoreNotifier):
     def be_quiet(self, failure: QuorateError | None) -> None:
         """Stop all background work and sending. Safe to call twice."""
         self._stopped = True
-        for timer in (self._beat, self._check_timer):
-            if timer is not None:
-                timer.cancel()
+        self._beat.cancel()
+        self._check_timer.cancel()
         if self._open is not None:
             self._open.be_quiet(failure)
 

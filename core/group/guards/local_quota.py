@@ -14,7 +14,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
     LeaseExpired,
     LimitExceeded,
@@ -72,7 +72,7 @@ class LocalQuota(GuardState):
         self._amount = 0
         self._per_s = PER_S
         self._slice: Slice | None = None
-        self._closing: Timer | None = None
+        self._closing = NO_TIMER
         self._takers: OrderedDict[asyncio.Future[Slice], QuotaWaiter] = OrderedDict()
         self._shrunk: dict[Slice, None] = {}
         self._revoked: set[int] = set()
@@ -204,8 +204,7 @@ class LocalQuota(GuardState):
     def _close(self) -> None:
         """Close the current slice, and return its unspent part to the limit."""
         own, self._slice = self._slice, None
-        if self._closing is not None:
-            self._closing.cancel()
+        self._closing.cancel()
         if own is not None:
             self._last = own.spent, own.until + ledger.open_s(self._per_s, 0)
             self._shrink(own, own.spent)

@@ -12,6 +12,8 @@ from collections.abc import Collection
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from quorate.core.clock import NO_TIMER
+
 T = TypeVar("T")
 
 GATHER_S: Final = 0.5
@@ -43,7 +45,7 @@ class Isolation(Generic[T]):
         self._waiting: list[_Waiter[T]] = []
         self._numbers = count()
         self._admitted_at = float("-inf")
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = NO_TIMER
 
     async def enter(self, piece: T, rank: int, wait_max_s: float) -> None:
         """Wait until no other piece runs, or the wait is over. Always call `leave` afterwards.
@@ -85,6 +87,5 @@ class Isolation(Generic[T]):
 
     def stop(self) -> None:
         """Cancel the timer."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.freeze_detector import FreezeDetector
 from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
@@ -82,7 +82,7 @@ class HostLease:
         """Called with a lease that ends although this process has not frozen."""
         self.on_overrides: Callable[[dict[str, Any]], None] = lambda stored: None
         self._run = self._group.new_id()
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._listeners: list[Listener] = []
         self._waiters: dict[asyncio.Future[None], None] = {}
         self._tasks = TaskSet(context.group.own_loop, "agents' lease")
@@ -265,9 +265,8 @@ class HostLease:
         return self._candidate or self.lease
 
     def _plan(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
         if self._stopped or not self._lease_to_renew:
             self._freezes.expect()
             return
@@ -283,7 +282,7 @@ class HostLease:
         self._timer = self._group.scheduler.call_later(due - now, self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer = None
+        self._timer = NO_TIMER
         if self._lease_to_renew and not self._stopped:
             self.valid()
             now = self._clock()
@@ -365,7 +364,7 @@ class HostLease:
 
     def on_woke(self) -> None:
         """Check the lease after this process was suspended, because the timer may be late."""
-        if self._timer is not None:
+        if self._timer is not NO_TIMER:
             self._timer.cancel()
             self._on_timer()
 
@@ -416,8 +415,7 @@ class HostLease:
         """Stop renewing the lease. Safe to call twice."""
         self._stopped = True
         self._valid_until = float("-inf")
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.hosts.agents.placement.candidates import Candidates
@@ -62,7 +62,7 @@ class Balancer:
         self._move = move
         self._is_quiet = is_quiet
         self._now = group.clock.monotonic
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._task: asyncio.Task[None] | None = None
         self._hosts: frozenset[tuple[str, int, bool]] = frozenset()
         self._calm_since: float | None = None
@@ -82,7 +82,7 @@ class Balancer:
     # --- lifecycle --------------------------------------------------------------------------------
 
     def start(self) -> None:
-        if self._timer is None:
+        if self._timer is NO_TIMER:
             self._plan()
 
     def _plan(self) -> None:
@@ -93,8 +93,7 @@ class Balancer:
         self._timer = self._group.scheduler.call_later(EVERY_S, on_time)
 
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         if self._task is not None:
             self._task.cancel()
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Refused
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
@@ -68,7 +68,7 @@ class FailoverPlacer:
         self._up_at: dict[str, float] = {}
         self._leads_since: float | None = None
         self._task: asyncio.Task[None] | None = None
-        self._again: Timer | None = None
+        self._again = NO_TIMER
         self._again_at = float("inf")
         self._all = True
         """Whether the next pass looks at everything, and not only at `_fresh`."""
@@ -132,7 +132,7 @@ class FailoverPlacer:
 
     def on_time(self) -> None:
         """Check periodically for unplaced agents, in case an event was missed."""
-        if self._leads_since is None or self._again is not None or not self._goes_on():
+        if self._leads_since is None or self._again is not NO_TIMER or not self._goes_on():
             return
         if self._ended_leases() or self.group.machine.agents_on_count(0):
             self._check_within(0.0, everything=True)
@@ -146,8 +146,7 @@ class FailoverPlacer:
         at = self.group.clock.monotonic() + delay_s
         if at >= self._again_at:
             return
-        if self._again is not None:
-            self._again.cancel()
+        self._again.cancel()
         self._again_at = at
         self._again = self.group.scheduler.call_later(delay_s, self._begin)
 
@@ -155,7 +154,7 @@ class FailoverPlacer:
         if self._task is not None and not self._task.done():
             self._again = self.group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
             return
-        self._again, self._again_at = None, float("inf")
+        self._again, self._again_at = NO_TIMER, float("inf")
         if not self._stopped and self.group.leads:
             self._task = self.loop.create_task(self._pass(), name="placer")
 
@@ -345,8 +344,7 @@ class FailoverPlacer:
 
     def stop(self) -> None:
         self._stopped = True
-        if self._again is not None:
-            self._again.cancel()
+        self._again.cancel()
         if self._task is not None:
             self._task.cancel()
 

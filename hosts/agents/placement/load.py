@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 import psutil
 
 from quorate.core import platform
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.placement.host_views import STALE_S, Load
@@ -67,24 +67,23 @@ class LoadMeter:
         self._now = self.clock.monotonic
         self._reports: dict[str, Report] = {}
         self._lag_s = 0.0
-        self._sample_timer: Timer | None = None
-        self._tell: Timer | None = None
+        self._sample_timer = NO_TIMER
+        self._tell = NO_TIMER
         self._counts = dict.fromkeys(("told", "not_told", "heard"), 0)
 
     # --- lifecycle --------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start measuring and reporting."""
-        if self._tell is None:
+        if self._tell is NO_TIMER:
             self._measure(1.0)
             self._plan_check()
             self._tell = self.scheduler.call_later(0.0, self._on_tell)
 
     def stop(self) -> None:
-        for timer in (self._sample_timer, self._tell):
-            if timer is not None:
-                timer.cancel()
-        self._sample_timer = self._tell = None
+        self._sample_timer.cancel()
+        self._tell.cancel()
+        self._sample_timer = self._tell = NO_TIMER
 
     # --- measuring --------------------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import UsageError
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
@@ -62,7 +62,7 @@ class Occupancy:
         """Interns equal demands."""
         self._pending: dict[str, _Pending] = {}
         self._pending_on: dict[int, int] = {}
-        self._reader: Timer | None = None
+        self._reader = NO_TIMER
         self._read_after = ""
         self.complete = False
         """Whether all placed agents have been read. Until then, reservations may be
@@ -79,20 +79,19 @@ class Occupancy:
         for pending in self._pending.values():
             self.counts.reserve(pending.lease, pending.demand, 1)
         self._read_after, self.complete = "", False
-        if self._reader is None:
+        if self._reader is NO_TIMER:
             self._reader = self._scheduler.call_later(0.0, self._read_some)
 
     def stop(self) -> None:
-        if self._reader is not None:
-            self._reader.cancel()
-            self._reader = None
+        self._reader.cancel()
+        self._reader = NO_TIMER
 
     def _read_some(self) -> None:
         page = self._machine().agents(limit=READ_PAGE_AGENTS, after=self._read_after)
         for record in page:
             self._note(record.name, record)
         if len(page) < READ_PAGE_AGENTS:
-            self._reader, self.complete = None, True
+            self._reader, self.complete = NO_TIMER, True
             return
         self._read_after = page[-1].name
         self._reader = self._scheduler.call_later(0.0, self._read_some)

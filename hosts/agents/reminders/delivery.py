@@ -14,7 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, TooManyCrashes
 from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import Retry
@@ -67,7 +67,7 @@ class Deliveries:
         self._changed: dict[str, bool] = {}
         """Agents to be looked up again, in order, and whether each was just taken over."""
         self._queue = FairQueue()
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._soon = False
         self._stopped = False
         self._tasks = TaskSet(context.group.own_loop, "delivery")
@@ -163,9 +163,8 @@ class Deliveries:
 
     def _deliver_due(self) -> None:
         self._soon = False
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
         if self._stopped:
             return
         for name in list(islice(self._changed, LOADS_PER_CHECK_MAX)):
@@ -383,8 +382,7 @@ class Deliveries:
     def stop(self) -> None:
         """Stop starting deliveries. Safe to call twice."""
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:

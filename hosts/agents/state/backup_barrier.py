@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import Timeout
 
 if TYPE_CHECKING:
-    from quorate.core.clock import Timer
     from quorate.hosts.model.context import AgentContext
 
 HOLD_MAX_S: Final = 2.0
@@ -32,7 +32,7 @@ class BackupBarrier:
         """The ID of the requester, or 0 if there is no pause."""
         self._ended: asyncio.Future[None] | None = None
         self._quiet: asyncio.Future[None] | None = None
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
 
     async def enter(self, until: float) -> None:
         """Wait before a strong commit. Raises `Timeout` if the pause lasts beyond `until`."""
@@ -72,9 +72,8 @@ class BackupBarrier:
         if self._by != by:
             return False
         ended, self._by, self._ended = self._ended, 0, None
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
         if ended is not None and not ended.done():
             ended.set_result(None)
         return True
