@@ -93,13 +93,16 @@ mermaid: $(READY) ## download Mermaid once, so that make docs renders diagrams (
 screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Chromium, 15 minutes)
 	$(PY) docs/tools/screenshot.py
 
+# A test that got too little processor time is invalid (exit code 4), and is repeated alone.
+MATRIX := $(PY) -m quorate chaos suite --seconds 20 --folder build/matrix --page chaos/RESULTS.md
 soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more seeds and crash images, the chaos matrix
 	$(PY) -m quorate chaos install-toxiproxy
 	QUORATE_SOAK=1 $(PY) -m pytest -m timed
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-computed
 	$(PY) -m tests.hosts.admin.fuzz
-	$(PY) -m quorate chaos suite --seconds 20 --jobs 3 --page chaos/RESULTS.md
+	rm -rf build/matrix
+	$(MATRIX) --jobs 3 || { test $$? = 4 && $(MATRIX) --resume; }
 	$(PY) -m quorate.chaos.live.runner.storm
 	$(PY) -m quorate.chaos.virtual.endurance --minutes 60
 	$(PY) -m tests.live.churn --minutes 20

@@ -127,7 +127,9 @@ async def _suite(args: argparse.Namespace, argv: list[str]) -> int:
     done = await suite.go()
     print(f"{sum(cell.outcome.verdict == 'held' for cell in done)} of {len(wanted)} held")
     print(args.page)
-    return max((cell.outcome.exit_code for cell in done), default=0)
+    codes = {cell.outcome.exit_code for cell in done}
+    # The lowest code is the gravest: an invalid test must not hide a broken one.
+    return 130 if 130 in codes else min(codes - {0}, default=0)
 
 
 def _list() -> int:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.chaos.cli import main as cli
 from quorate.chaos.live.runner.options import RunOptions, RunResult, Word
 from quorate.chaos.live.runner.output_files import body_of
 from quorate.chaos.live.runner.progress import Echo, Progress
@@ -115,6 +116,21 @@ def test_after_an_interrupted_run_no_other_begins(tmp_path: Path) -> None:
     wanted = cells(RunOptions(), WORKLOADS, NEMESES)
     done = asyncio.run(Suite(wanted, cut, page=tmp_path / "page.md", command="").go())
     assert [cell.outcome.exit_code for cell in done] == [130]
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "code"),
+    [("held held", 0), ("held invalid", 4), ("invalid unknown", 3), ("broken invalid", 1)],
+)
+def test_the_exit_code_is_that_of_the_gravest_verdict(tmp_path, monkeypatch, verdicts, code):
+    outcomes = map(Outcome, verdicts.split())
+
+    async def run(*_):
+        return next(outcomes)
+
+    monkeypatch.setattr(cli, "run_apart", run)
+    matrix = ["--workloads", "register,names", "--nemeses", "halves"]
+    assert cli.main(["suite", *matrix, "--page", str(tmp_path / "page.md")]) == code
 
 
 def test_a_cells_seed_does_not_depend_on_the_others() -> None:
