@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
@@ -76,6 +77,16 @@ class RingContext:
     up: set[str] = field(default_factory=set[str])
     down_since: dict[str, float] = field(default_factory=dict[str, float])
     running: bool = True
+    reports: deque[Report] = field(init=False)
+    """The last exchanges begun here, oldest first."""
+
+    def __post_init__(self) -> None:
+        self.reports = deque(maxlen=self.config.reports_kept_max)
+
+    def on_report(self, report: Report) -> None:
+        """Record an exchange that has ended, and notify the host."""
+        self.reports.append(report)
+        self.hooks.on_report(report)
 
     def numbers_of_replicas(self) -> frozenset[int]:
         """Return the replica counts of all local stores, and the default count."""
@@ -136,7 +147,7 @@ class _PeerSync:
         (parts, stores), *rest = groups
 
         def ended(report: Report) -> None:
-            self._site.hooks.on_report(report)
+            self._site.on_report(report)
             self._reports.append(report)
             self._others.update(report.others)
             if report.complete and self._site.running:

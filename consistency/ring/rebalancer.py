@@ -6,22 +6,19 @@ The rebalancer passes events and ticks to `shard_acquisition.py`, `shard_release
 
 from __future__ import annotations
 
-import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any
 
-from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.merkle.ports import Send
 from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
 from quorate.consistency.ring import missing_shards
 from quorate.consistency.ring.context import RebalancerConfig, RebalancerHooks, RingContext
 from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
-from quorate.consistency.ring.ports import HostReport, RebalancePort
+from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
+from quorate.core.clock import NO_TIMER
 from quorate.core.codec import Malformed
 
 __all__ = ["Rebalancer", "RebalancerConfig", "RebalancerHooks"]
@@ -31,32 +28,8 @@ NAMED_HOSTS_MAX = 3
 class Rebalancer:
     """The rebalancing of one host. Its methods do not block, and must be called from one thread."""
 
-    def __init__(
-        self,
-        *,
-        host_id: str,
-        data: RebalancePort,
-        exchange: Exchange,
-        send: Send,
-        clock: Clock,
-        scheduler: Scheduler,
-        rng: random.Random,
-        hooks: RebalancerHooks | None = None,
-        config: RebalancerConfig | None = None,
-    ) -> None:
-        self._hooks = hooks or RebalancerHooks()
-        inner = _ForwardingHooks(self)
-        self._site = RingContext(
-            host_id,
-            data,
-            exchange,
-            send,
-            clock,
-            scheduler,
-            rng,
-            inner,
-            config or RebalancerConfig(),
-        )
+    def __init__(self, site: RingContext) -> None:
+        self._site = site
         self.gaining = ShardAcquisition(self._site)
         self.dropping = ShardRelease(self._site)
         self.maintenance = RepairSchedule(self._site, self.gaining)
@@ -183,7 +156,7 @@ class Rebalancer:
 
     def what_holds_up(self) -> str:
         """Explain why `drain` has not finished."""
-        return _why_blocked(self._site, self.dropping, self.maintenance.reports)
+        return _why_blocked(self._site, self.dropping)
 
     def stay(self) -> None:
         """Cancel `drain`. Its callbacks are not called."""
@@ -215,7 +188,7 @@ class Rebalancer:
 
     def reports(self) -> list[Report]:
         """The last exchanges begun here, oldest first."""
-        return list(self.maintenance.reports)
+        return list(self._site.reports)
 
     def statistics(self) -> dict[str, object]:
         return {
@@ -225,40 +198,8 @@ class Rebalancer:
             "leaving": self.leaving,
         }
 
-    def heard_report(self, report: Report) -> None:
-        self.maintenance.reports.append(report)
-        self._hooks.on_report(report)
 
-    def became_ready(self, epoch: int) -> None:
-        self._hooks.on_ready(epoch)
-
-    def met_problem(self, text: str) -> None:
-        self._hooks.on_problem(text)
-
-    def lost_shards(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
-        self._hooks.on_lost(hosts, done)
-
-
-class _ForwardingHooks(RebalancerHooks):
-    """Forwards the hooks of the rebalancer's components to the rebalancer."""
-
-    def __init__(self, rebalancer: Rebalancer) -> None:
-        self._rebalancer = rebalancer
-
-    def on_ready(self, epoch: int) -> None:
-        self._rebalancer.became_ready(epoch)
-
-    def on_report(self, report: Report) -> None:
-        self._rebalancer.heard_report(report)
-
-    def on_problem(self, text: str) -> None:
-        self._rebalancer.met_problem(text)
-
-    def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
-        self._rebalancer.lost_shards(hosts, done)
-
-
-def _why_blocked(site: RingContext, dropping: ShardRelease, reports: Iterable[Report]) -> str:
+def _why_blocked(site: RingContext, dropping: ShardRelease) -> str:
     """Return the reason as a clause for an error message."""
     placement = site.placement
     if placement is None:
@@ -268,7 +209,7 @@ def _why_blocked(site: RingContext, dropping: ShardRelease, reports: Iterable[Re
     if not others:
         return "there is no other host that could take them over"
     site.data.settle()
-    why = {report.peer: report.why for report in reports if report.why}
+    why = {report.peer: report.why for report in site.reports if report.why}
     found: list[str] = []
     for host in others:
         lacks = _lacks(site, placement, dropping, host)

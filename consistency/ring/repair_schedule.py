@@ -43,7 +43,6 @@ class RepairSchedule:
         """Peer -> when the last complete comparison with it began, under this ring."""
         self._buried_at: dict[tuple[int, int], float] = {}
         """When each (actor, seq) of a lost data folder was first noticed."""
-        self.reports: deque[Report] = deque(maxlen=site.config.reports_kept_max)
         self.periodic = self.asked = self.advanced = 0
         self._plan()
 

@@ -181,7 +181,7 @@ class ShardRelease:
 
         def done(report: Report) -> None:
             self._running = False
-            self._site.hooks.on_report(report)
+            self._site.on_report(report)
             if not report.complete:
                 now = self._site.clock.monotonic()
                 self._retry_at[peer] = now + self._site.config.retry_s

@@ -8,6 +8,7 @@ from typing import Any, Protocol, cast
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.replica import StoreReplica
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.ports import HostReport
@@ -96,7 +97,7 @@ class StoreParts:
         self.plane.attach(self.replica)
         self.exchange = Exchange(self.replica, **common)
         gone_s = settings.store_dead_after_s
-        self.rebalancer = Rebalancer(
+        ring_context = RingContext(
             host_id=host.host_id,
             data=self.replica,
             exchange=self.exchange,
@@ -104,6 +105,7 @@ class StoreParts:
             config=RebalancerConfig(dead_after_s=gone_s),
             **common,
         )
+        self.rebalancer = Rebalancer(ring_context)
         self.replica.whole = self.rebalancer.ready
         self.plane.sync_needed = self.rebalancer.sync_needed
         self.plane.ready = self.rebalancer.ready

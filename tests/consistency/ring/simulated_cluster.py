@@ -14,6 +14,7 @@ from typing import Any
 
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
 from quorate.consistency.ring.ports import HostReport
@@ -166,7 +167,7 @@ class Host:
             config=cluster.exchange_config,
         )
         self.hooks = Hooks()
-        self.rebalancer = Rebalancer(
+        ring_context = RingContext(
             host_id=name,
             data=self.replica,
             exchange=self.exchange,
@@ -177,6 +178,7 @@ class Host:
             hooks=self.hooks,
             config=cluster.rebalancer_config,
         )
+        self.rebalancer = Rebalancer(ring_context)
         self.replica.whole = lambda partition: self.rebalancer.ready(partition, cluster.replicas)
         self.coordinator = RingCoordinator(name, self.incarnation, cluster.coordinator_config)
         self.ring_delay_s = 0.0
