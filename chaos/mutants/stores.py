@@ -283,7 +283,7 @@ def ready_under_any_count(built: StoreParts, *args: Any) -> None:
             built.rebalancer.ready(partition, n) for n in {3, *built.replica.stores().values()}
         )
 
-    built.replica.whole = whole
+    built.replica.merger.whole = whole
 
 
 CUT_OFF: dict[str, Any] = {

@@ -257,7 +257,7 @@ class Writer:
         deps: Vector | None,
         floor: int,
     ) -> Update:
-        """Apply a prepared delta whose dots belong to no host's log.
+        """Apply a prepared delta whose dots belong to no host's log. Idempotent.
 
         The update gets a local sequence number, which is added to its dependencies so that sessions
         can wait for it.

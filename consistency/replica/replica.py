@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from quorate.consistency.crdt import Crdt
 from quorate.consistency.merkle.ports import AbsorbResult, BucketRows, Place
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica import large_updates
@@ -215,21 +214,6 @@ class StoreReplica(ReplicaComponents):
         """Apply a CRDT operation. Raises like `put`, and `UsageError` for a wrong operation."""
         return self.writer.operate(store, key, kind, op, args, deps, floor)
 
-    def join_delta(
-        self,
-        store: str,
-        key: str,
-        delta: Crdt,
-        *,
-        stamp: int = 0,
-        deps: Vector | None = None,
-        floor: int = 0,
-    ) -> Update:
-        """Apply a prepared delta with its own dots as a local update. Idempotent. Raises like
-        `put`.
-        """
-        return self.writer.join_delta(store, key, delta, stamp, deps, floor)
-
     def admit(self, updates: int, size_bytes: int) -> None:
         """Reserve one batch for the next `updates` updates in this loop iteration.
 
@@ -268,15 +252,6 @@ class StoreReplica(ReplicaComponents):
 
     # --- for exchanges and moves ------------------------------------------------------------------
 
-    @property
-    def whole(self) -> Callable[[int, int], bool]:
-        """(partition, replica count): whether this host has all of that shard."""
-        return self.merger.whole
-
-    @whole.setter
-    def whole(self, whole: Callable[[int, int], bool]) -> None:
-        self.merger.whole = whole
-
     def misses(
         self, unheard: Callable[[int, int], frozenset[str]], orphaned: Callable[[int, int], bool]
     ) -> None:
@@ -309,15 +284,6 @@ class StoreReplica(ReplicaComponents):
     def save_absent(self, plain: Any, done: Callable[[], None]) -> None:
         """Store the rebalancer's records of absent members. Call `done` once they are on disk."""
         self.flusher.save(ABSENT, plain, done)
-
-    @property
-    def pinned(self) -> Callable[[str, str], bool]:
-        """Given (store, key), whether the tombstone hides a strong value and must be kept."""
-        return self.merger.pinned
-
-    @pinned.setter
-    def pinned(self, pinned: Callable[[str, str], bool]) -> None:
-        self.merger.pinned = pinned
 
     @property
     def busy(self) -> bool:

@@ -140,7 +140,7 @@ class StoreContext(ReplicaHooks):
 
     def attach(self, replica: StoreReplica) -> None:
         self._replica = replica
-        replica.pinned = self._pinned
+        replica.merger.pinned = self._pinned
         replica.writer.is_hidden = self.hidden.before_write
         replica.writer.check_caller = self.group.own_loop.check
         self.placement, self.epoch = replica.placement, replica.key_owners.epoch

@@ -106,7 +106,7 @@ class StoreParts:
             **common,
         )
         self.rebalancer = Rebalancer(ring_context)
-        self.replica.whole = self.rebalancer.ready
+        self.replica.merger.whole = self.rebalancer.ready
         self.plane.sync_needed = self.rebalancer.sync_needed
         self.plane.ready = self.rebalancer.ready
         self.plane.unheard = self.rebalancer.unheard

@@ -117,7 +117,7 @@ def untidy(watch: Oracle) -> str:
     for host in owners_of_data(watch):
         for store in watch.stores:
             for key in host.data.keys(store.name):
-                if host.data.pinned(store.name, key):
+                if host.data.merger.pinned(store.name, key):
                     continue  # it hides a strong value
                 if living >= watch.seen(host.data, store.name, key).keys():
                     state = host.data.export(store.name, key)

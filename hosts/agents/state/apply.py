@@ -97,7 +97,7 @@ def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] |
         for op, args in ops:
             replica.operate(name, key, kind, op, args, deps=deps, floor=least)
     for key, delta, stamp in part.deltas:
-        replica.join_delta(name, key, delta, stamp=stamp, deps=deps, floor=floor(key))
+        replica.writer.join_delta(name, key, delta, stamp=stamp, deps=deps, floor=floor(key))
     return replica.put(name, turn_key, part.mark.encode(), deps=deps)
 
 

@@ -161,7 +161,7 @@ def test_a_state_absorbed_before_a_crash_is_not_mistaken_for_collected() -> None
     assert town["c"].replica.merger.collected
     wire = town["a"].replica.export("s", "n")
     town["c"].replica.forget("s", town["c"].replica.partition_of("s", "n"), lambda: None)
-    town["c"].replica.whole = lambda partition, replicas: False
+    town["c"].replica.merger.whole = lambda partition, replicas: False
     town["c"].replica.flush()
     town.pass_time(0.1)
     town["c"].replica.absorb([["s", "n", wire]], lambda done: None)

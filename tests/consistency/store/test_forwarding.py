@@ -88,7 +88,7 @@ def forget_ring(host: Host) -> None:
     """As a host that has just started and has not heard who owns what."""
     plane = host.stores.request_handler.plane
     plane.placement = None
-    plane.ready = plane.replica.whole = lambda partition, replicas: False
+    plane.ready = plane.replica.merger.whole = lambda partition, replicas: False
     for told in plane.on_placement:
         told()
 
@@ -105,19 +105,19 @@ async def test_an_owner_that_does_not_know_the_ring_yet_answers_once_it_does() -
         key = key_not_of(a, "s")
         late = a.stores.request_handler.plane.nearest(owners(a, "s", key))[0]
         plane = cluster.hosts[late].stores.request_handler.plane
-        ring, whole = plane.placement, plane.replica.whole
+        ring, whole = plane.placement, plane.replica.merger.whole
         assert ring is not None
         before = asked(cluster.hosts[late])
         forget_ring(cluster.hosts[late])
         writing = asyncio.create_task(stores["a"].put(key, 1))
         await until(a, lambda: asked(cluster.hosts[late]) != before)
-        plane.ready = plane.replica.whole = whole
+        plane.ready = plane.replica.merger.whole = whole
         plane.on_ring(ring.ring)
         assert (await writing).replicas == (late,)
         forget_ring(cluster.hosts[late])
         receipt = await stores["a"].put(key, 2, timeout=10)
         assert receipt.replicas[0] in set(owners(a, "s", key)) - {late}, "the next one is asked"
-        plane.ready = plane.replica.whole = whole
+        plane.ready = plane.replica.merger.whole = whole
         plane.on_ring(ring.ring)
 
 
