@@ -237,10 +237,10 @@ class PrematureTarget(MigrationTarget):
 
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
         done = await super()._prepare(name, life, kind, checkpoint)
-        record = self._context.group.machine.agent(name)
-        if record is not None and name not in self._activations.live:
-            self._activations.bring_up(
-                record._replace(host=self._context.host_id, lease=self._lease.lease)
+        record = self.context.group.machine.agent(name)
+        if record is not None and name not in self.activations.live:
+            self.activations.bring_up(
+                record._replace(host=self.context.host_id, lease=self.lease.lease)
             )
         return done
 

@@ -154,7 +154,7 @@ class SenderWithoutCatchUp(UpdateSender):
     """Assumes that a reconnecting host has the updates that it missed."""
 
     def on_hello(self, host: str, has: Vector, parts: Vector) -> None:
-        super().on_hello(host, {**has, **self._heads()}, parts)
+        super().on_hello(host, {**has, **self.heads()}, parts)
 
 
 class LossySender(UpdateSender):
@@ -173,15 +173,15 @@ class LateLog(RedoLog):
     _late = False
 
     def _turn(self) -> None:
-        left_s = self._began_at + LATE_S - self._now()
+        left_s = self._began_at + LATE_S - self.now()
         if left_s <= 0 or self._busy or self._stopped:
             super()._turn()
             return
         self._planned = False
-        self._before_commit()
+        self.before_commit()
         if not self._late:
             self._late = True
-            self._scheduler.call_later(left_s, self._write)
+            self.scheduler.call_later(left_s, self._write)
 
     def _write(self) -> None:
         self._late = False

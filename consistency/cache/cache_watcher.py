@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 from quorate.consistency.cache import records
@@ -40,23 +41,18 @@ Waiting = dict[asyncio.Future[ComputedEntry | None], int]
 """The callers that wait for a key, each with the revision of its computation."""
 
 
+@dataclass(eq=False, repr=False)
 class CacheWatcher:
     """Watches the records of one cache, and releases this host's orphaned flights."""
 
-    def __init__(
-        self,
-        group: Group,
-        namespace: str,
-        *,
-        index: Index,
-        flights: CacheCommands,
-        now_ms: Callable[[], int],
-    ) -> None:
-        self._group = group
-        self._ns = namespace
-        self._index = index
-        self._flights = flights
-        self._now_ms = now_ms
+    group: Group
+    namespace: str
+    _: KW_ONLY
+    index: Index
+    flights: CacheCommands
+    now_ms: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self._waiting: dict[str, Waiting] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self._wake = asyncio.Event()
@@ -70,10 +66,10 @@ class CacheWatcher:
         if self._ended is not None:
             raise self._ended
         if not self._tasks:
-            loop = self._group.own_loop
+            loop = self.group.own_loop
             self._tasks = [
-                loop.create_task(self._follow(self._watch()), f"cache {self._ns}"),
-                loop.create_task(self._sweep(), f"cache {self._ns} sweep"),
+                loop.create_task(self._follow(self._watch()), f"cache {self.namespace}"),
+                loop.create_task(self._sweep(), f"cache {self.namespace} sweep"),
             ]
 
     async def landing(self, key: str, flight_revision: int) -> ComputedEntry | None:
@@ -85,7 +81,7 @@ class CacheWatcher:
         """
         if self._ended is not None:
             raise self._ended
-        waiter: asyncio.Future[ComputedEntry | None] = self._group.own_loop.create_future()
+        waiter: asyncio.Future[ComputedEntry | None] = self.group.own_loop.create_future()
         waiting = self._waiting.setdefault(key, {})
         waiting[waiter] = flight_revision
         try:
@@ -98,8 +94,8 @@ class CacheWatcher:
     # --- following -------------------------------------------------------------------------------
 
     def _watch(self) -> Watch:
-        self.opened_at_revision = self._group.machine.revision
-        return Watch(self._group, namespace=self._ns)
+        self.opened_at_revision = self.group.machine.revision
+        return Watch(self.group, namespace=self.namespace)
 
     async def _follow(self, watch: Watch) -> None:
         try:
@@ -121,13 +117,16 @@ class CacheWatcher:
         """Index the existing entries."""
         start = ENTRY_MARK
         while True:
-            rows = self._group.machine.kv_range(
-                start=start, stop=chr(ord(ENTRY_MARK) + 1), ns=self._ns, limit=LOAD_PAGE_RECORDS
+            rows = self.group.machine.kv_range(
+                start=start,
+                stop=chr(ord(ENTRY_MARK) + 1),
+                ns=self.namespace,
+                limit=LOAD_PAGE_RECORDS,
             )
             for row in rows:
                 entry = records.decode_bytes(row.value)
                 if isinstance(entry, Entry):
-                    age_s = (self._now_ms() - entry.at_ms) / 1000
+                    age_s = (self.now_ms() - entry.at_ms) / 1000
                     self._add(row.key[1:], row.mod_revision, entry, age_s)
             if len(rows) < LOAD_PAGE_RECORDS:
                 return
@@ -137,7 +136,7 @@ class CacheWatcher:
     def _on_gap(self) -> None:
         """Reset the index and wake all callers, because events were missed."""
         self.counts["resynced"] += 1
-        self._index.clear()
+        self.index.clear()
         for key in list(self._waiting):
             self._tell(key, None, 0)
 
@@ -149,7 +148,7 @@ class CacheWatcher:
                 self._add(key, event.revision, record, 0.0)
                 self._tell(key, ComputedEntry(record, event.revision), event.revision)
             else:
-                self._index.remove(key)
+                self.index.remove(key)
                 self.counts["removed"] += 1
         elif mark == FLIGHT_MARK:
             self._on_flight(key, record, event.revision)
@@ -159,22 +158,22 @@ class CacheWatcher:
             self._tell(key, ComputationFailed(record.kind, record.text), revision)
         elif isinstance(record, Flight):
             self._tell(key, None, revision)  # taken over
-            if record.host == self._group.host_id and record.id not in self._flights.live:
-                self._flights.release_soon(key, record)
+            if record.host == self.group.host_id and record.id not in self.flights.live:
+                self.flights.release_soon(key, record)
         else:
             self._tell(key, None, revision)
 
     def _add(self, key: str, revision: int, entry: Entry, age_s: float) -> None:
-        before = self._index.next_due_at()
-        self._index.add(
+        before = self.index.next_due_at()
+        self.index.add(
             key,
             revision,
             entry,
-            now=self._group.clock.monotonic(),
-            mine=entry.host == self._group.host_id,
+            now=self.group.clock.monotonic(),
+            mine=entry.host == self.group.host_id,
             age_s=age_s,
         )
-        if self._index.next_due_at() != before:
+        if self.index.next_due_at() != before:
             self._wake.set()
 
     def _tell(
@@ -194,15 +193,15 @@ class CacheWatcher:
     async def _sweep(self) -> None:
         """Remove expired entries, and evict entries when the cache is over its limits."""
         while True:
-            now = self._group.clock.monotonic()
-            due_at = self._index.next_due_at()
+            now = self.group.clock.monotonic()
+            due_at = self.index.next_due_at()
             if due_at is not None and due_at <= now:
                 await self._sweep_once(now)
                 continue
             self._wake.clear()
             timer = None
             if due_at is not None:
-                timer = self._group.scheduler.call_later(max(0.001, due_at - now), self._wake.set)
+                timer = self.group.scheduler.call_later(max(0.001, due_at - now), self._wake.set)
             try:
                 await self._wake.wait()
             finally:
@@ -210,9 +209,9 @@ class CacheWatcher:
                     timer.cancel()
 
     async def _sweep_once(self, now: float) -> None:
-        found, evicted = self._index.take_due(now, SWEEP_BATCH_ENTRIES)
+        found, evicted = self.index.take_due(now, SWEEP_BATCH_ENTRIES)
         done = await asyncio.gather(
-            *(self._flights.drop(key, revision) for key, revision in found), return_exceptions=True
+            *(self.flights.drop(key, revision) for key, revision in found), return_exceptions=True
         )
         for at, outcome in enumerate(done):
             if outcome is True:

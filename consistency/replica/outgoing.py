@@ -15,7 +15,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from itertools import islice
 from operator import attrgetter
 from typing import Any
@@ -95,27 +95,25 @@ def _span(
     return last._replace(prev=first.prev), batches.encode_batch(batch)
 
 
+@dataclass(eq=False, repr=False)
 class UpdateSender:
     """All cursors of one host."""
 
-    def __init__(
-        self,
-        log: RedoLog,
-        send: Send,
-        config: ReplicaConfig,
-        *,
-        heads: Callable[[], Vector],
-        times_ms: Callable[[], tuple[int, int]],
-        now: Callable[[], float],
-    ) -> None:
-        self._log = log
-        self._send = send
-        self._config = config
+    log: RedoLog
+    send: Send
+    config: ReplicaConfig
+    _: KW_ONLY
+    heads: Callable[[], Vector]
+    """Returns the last durable sequence number of each local actor."""
+    times_ms: Callable[[], tuple[int, int]]
+    now: Callable[[], float]
+
+    def __post_init__(self) -> None:
         self.routes: Routes | None = None
         """The recipients of each update, or None if every update goes to every peer."""
         self._routed = 0
         """Log position up to which `Peer.needed` accounts for the records."""
-        self._notices, self._notices_at = float(config.notices_burst), now()
+        self._notices, self._notices_at = float(self.config.notices_burst), self.now()
         """The notices that may be sent, and the time at which that was computed."""
         self._scan_at = 0.0
         """While the limit holds notices back, when `pump` next visits all peers."""
@@ -124,10 +122,6 @@ class UpdateSender:
         self._rescanning: dict[str, Peer] = {}
         self.rescan_fields: Callable[[], dict[str, Any]] = dict
         """Returns further fields for the message that ends a rescan."""
-        self._times_ms = times_ms
-        self._heads = heads
-        """Returns the last durable sequence number of each local actor."""
-        self._now = now
         self.peers: dict[str, Peer] = {}
         self._counts = {"pushes": 0, "pushed_bytes": 0, "rewinds": 0, "gaps": 0}
 
@@ -156,12 +150,12 @@ class UpdateSender:
         self._counts["rewinds"] += 1
         peer.unacked.clear()
         peer.unacked_bytes = 0
-        peer.last_notified = self._now()
+        peer.last_notified = self.now()
         peer.sent = 0
-        peer.needed = self._log.own[-1].position if self._log.own else 0
+        peer.needed = self.log.own[-1].position if self.log.own else 0
         peer.hold_until = 0.0
         self._urgent[peer.host] = peer
-        for record in self._log.own:
+        for record in self.log.own:
             if record.upto > peer.came(record.actor):
                 break
             peer.sent = record.position
@@ -169,7 +163,7 @@ class UpdateSender:
     def on_ack(self, host: str, actor: int, upto: int) -> bool:
         """Record an acknowledgement, and return whether it is new."""
         peer = self.peer(host)
-        peer.last_notified = self._now()
+        peer.last_notified = self.now()
         notification = upto > peer.acked.get(actor, 0)
         if notification:
             peer.acked[actor] = upto
@@ -179,7 +173,7 @@ class UpdateSender:
     def on_parts(self, host: str, parts: Vector) -> None:
         """Record the parts of a large update that the peer has buffered."""
         peer = self.peer(host)
-        peer.last_notified, peer.parts = self._now(), parts
+        peer.last_notified, peer.parts = self.now(), parts
         peer.check_unacked()
 
     def hurry(self, host: str) -> bool:
@@ -187,7 +181,7 @@ class UpdateSender:
         peer = self.peers.get(host)
         if peer is None or self.routes is None:
             return False
-        peer.hurried_until = self._now() + HURRY_S
+        peer.hurried_until = self.now() + HURRY_S
         self._urgent[host] = peer
         return peer.sent < self._routed
 
@@ -196,7 +190,7 @@ class UpdateSender:
 
         Returns True if the rate limit held back notices. Call again after `NOTICE_WAIT_S`.
         """
-        if not self._log.own:
+        if not self.log.own:
             return False
         if self.routes is None:
             for peer in self.peers.values():
@@ -204,8 +198,8 @@ class UpdateSender:
                     self._pump(peer, synced_position)
             return False
         self._route(self.routes, synced_position)
-        now, routed = self._now(), self._routed
-        silent_since = now - self._config.silence_s
+        now, routed = self.now(), self._routed
+        silent_since = now - self.config.silence_s
         waiting: list[Peer] = []
         scans_all, urgent, self._urgent = now >= self._scan_at, self._urgent, {}
         for peer in (self.peers if scans_all else urgent).values():
@@ -230,7 +224,7 @@ class UpdateSender:
 
     def _route(self, routes: Routes, synced_position: int) -> None:
         """Split the newly synced records, and mark the peers that they have updates for."""
-        own = self._log.own
+        own = self.log.own
         first = self._first_after(self._routed)
         backlog = len(own) - first > ROUTED_RECORDS_MAX
         for at in range(max(first, len(own) - ROUTED_RECORDS_MAX), len(own)):
@@ -238,7 +232,7 @@ class UpdateSender:
             if record.position > synced_position:
                 break
             hosts: Iterable[str] = self.peers
-            if not backlog and record.size_bytes <= self._config.push_longest_bytes:
+            if not backlog and record.size_bytes <= self.config.push_longest_bytes:
                 hosts = routes.add(record.position, self._body(record)).bodies
             for host in hosts:
                 if (peer := self.peers.get(host)) is not None:
@@ -248,7 +242,7 @@ class UpdateSender:
 
     def _send_notices(self, waiting: list[Peer], synced_position: int) -> bool:
         """Notify the peers that are furthest behind. Return False if the limit stopped that."""
-        now, config = self._now(), self._config
+        now, config = self.now(), self.config
         gained = (now - self._notices_at) * config.notices_per_s
         self._notices, self._notices_at = min(config.notices_burst, self._notices + gained), now
         if self._notices < 1:
@@ -263,24 +257,24 @@ class UpdateSender:
 
     def check_for_gaps(self) -> None:
         """Send `gap` to peers that lack updates of an actor with no records left in the log."""
-        kept = {record.actor for record in self._log.own}
-        for actor, head in self._heads().items():
+        kept = {record.actor for record in self.log.own}
+        for actor, head in self.heads().items():
             for peer in self.peers.values():
                 lacks = peer.greeted and peer.acked.get(actor, 0) < head
-                if lacks and actor not in kept and self._now() >= peer.hold_until:
+                if lacks and actor not in kept and self.now() >= peer.hold_until:
                     self._tell_gap(peer, actor)
 
     def _pump(self, peer: Peer, synced_position: int) -> None:
-        now = self._now()
+        now = self.now()
         if now < peer.hold_until:
             return
-        if peer.unacked and now - peer.last_notified > self._config.silence_s:
+        if peer.unacked and now - peer.last_notified > self.config.silence_s:
             self.rewind(peer)
-        while self._log.own[-1].position > peer.sent:
-            if peer.unacked_bytes >= self._config.push_window_bytes:
+        while self.log.own[-1].position > peer.sent:
+            if peer.unacked_bytes >= self.config.push_window_bytes:
                 return
             records, bodies = self._next(peer, synced_position)
-            if not records or not self._send(peer.host, self._push(bodies), True):
+            if not records or not self.send(peer.host, self._push(bodies), True):
                 return
             if not peer.unacked:
                 peer.last_notified = now
@@ -293,7 +287,7 @@ class UpdateSender:
 
     def _push(self, bodies: list[bytes], **parts: Any) -> dict[str, Any]:
         """Build a push. It includes this host's time, so that clock skew is noticed early."""
-        return message("push", b=bodies, w=self._times_ms(), **parts)
+        return message("push", b=bodies, w=self.times_ms(), **parts)
 
     def _next(self, peer: Peer, synced_position: int) -> tuple[list[OwnRecord], list[bytes]]:
         """The records of the next push, and their bodies."""
@@ -306,7 +300,7 @@ class UpdateSender:
             if not records and record.upto <= peer.acked.get(record.actor, 0):
                 peer.sent = record.position  # an exchange has delivered it
                 continue
-            if record.size_bytes > self._config.push_longest_bytes:
+            if record.size_bytes > self.config.push_longest_bytes:
                 if not records:
                     self._tell_gap(peer, record.actor)
                 break
@@ -314,7 +308,7 @@ class UpdateSender:
                 self._tell_gap(peer, record.actor)
                 break
             body = routed or self.body_for(peer.host, record)
-            if records and size_bytes + len(body) > self._config.push_bytes_max:
+            if records and size_bytes + len(body) > self.config.push_bytes_max:
                 break
             records.append(record)
             bodies.append(body)
@@ -330,7 +324,7 @@ class UpdateSender:
         kept = {} if self.routes is None else self.routes.kept
         first = last = None
         stamp_max = 0
-        for record in islice(self._log.own, self._first_after(peer.sent), None):
+        for record in islice(self.log.own, self._first_after(peer.sent), None):
             route = kept.get(record.position)
             if (
                 first
@@ -369,14 +363,14 @@ class UpdateSender:
 
     def _tell_gap(self, peer: Peer, actor: int) -> None:
         """Tell the peer to use anti-entropy, because the log no longer has what it needs."""
-        now, head = self._now(), self._heads().get(actor, 0)
-        if not peer.unacked and self._send(peer.host, message("gap", a=actor, h=head), False):
+        now, head = self.now(), self.heads().get(actor, 0)
+        if not peer.unacked and self.send(peer.host, message("gap", a=actor, h=head), False):
             self._counts["gaps"] += 1
-            peer.hold_until = now + self._config.clock_retry_s
+            peer.hold_until = now + self.config.clock_retry_s
 
     def _first_after(self, position: int) -> int:
         """Return the index in `log.own` of the first record after `position`."""
-        return bisect_right(self._log.own, position, key=_position) if position else 0
+        return bisect_right(self.log.own, position, key=_position) if position else 0
 
     def body_for(self, host: str, record: OwnRecord) -> bytes:
         """Return the record's bytes, without the updates of keys that the peer does not own."""
@@ -384,7 +378,7 @@ class UpdateSender:
         return body if self.routes is None else self.routes.body_for(host, record.position, body)
 
     def _body(self, record: OwnRecord) -> bytes:
-        body = self._log.body(record.position)
+        body = self.log.body(record.position)
         if body is None:
             raise CorruptStorage(f"own log record {record.position} is gone")
         return body
@@ -396,7 +390,7 @@ class UpdateSender:
 
         A repeated request for the same epoch does not restart the rescan.
         """
-        peer, own = self.peer(host), self._log.own
+        peer, own = self.peer(host), self.log.own
         if peer.rescan is None or peer.rescan[0] != epoch:
             first, last = (own[0].position, own[-1].position) if own else (1, 0)
             peer.rescan = (epoch, first, last)
@@ -416,28 +410,28 @@ class UpdateSender:
         epoch, position, last = rescan
         bodies: list[bytes] = []
         size_bytes = 0
-        for record in islice(self._log.own, self._first_after(position - 1), None):
-            if record.position > last or size_bytes >= self._config.push_bytes_max:
+        for record in islice(self.log.own, self._first_after(position - 1), None):
+            if record.position > last or size_bytes >= self.config.push_bytes_max:
                 break
             if record.position > synced:
                 return True
             position = record.position + 1
-            if record.size_bytes > self._config.push_longest_bytes:
+            if record.size_bytes > self.config.push_longest_bytes:
                 continue  # reported as a gap
             bodies.append(self.body_for(peer.host, record))
             size_bytes += len(bodies[-1])
-        if bodies and not self._send(peer.host, self._push(bodies, again=True), True):
+        if bodies and not self.send(peer.host, self._push(bodies, again=True), True):
             return True
         if bodies:
             peer.rescan = (epoch, position, last)
             return True
-        if self._send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
+        if self.send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
             peer.rescan = None
         return peer.rescan is not None
 
     def refusing(self) -> tuple[int, int]:
         """Return how many linked peers reject this host's clock, and how many are linked."""
-        now = self._now()
+        now = self.now()
         linked = [peer for peer in self.peers.values() if peer.greeted]
         return sum(peer.refuses_until > now for peer in linked), len(linked)
 
@@ -451,12 +445,12 @@ class UpdateSender:
     def walls_agree(self) -> bool:
         """Whether the wall clocks of most hosts that are linked are near this host's."""
         walls = [peer.wall for peer in self.peers.values() if peer.greeted]
-        now, (_, own_ms) = self._now(), self._times_ms()
+        now, (_, own_ms) = self.now(), self.times_ms()
         near = 0
         for wall in walls:
             if wall is not None:
                 ahead_ms = wall[0] + (now - wall[1]) * 1000 - own_ms
-                near += abs(ahead_ms) <= self._config.drift_max_ms
+                near += abs(ahead_ms) <= self.config.drift_max_ms
         return near * 2 > len(walls)
 
     # --- progress of the peers --------------------------------------------------------------------
@@ -465,12 +459,12 @@ class UpdateSender:
         """Return the size in bytes of the local records that the peer has not acknowledged."""
         peer = self.peers.get(host)
         acked = {} if peer is None else peer.acked
-        return sum(r.size_bytes for r in self._log.own if r.upto > acked.get(r.actor, 0))
+        return sum(r.size_bytes for r in self.log.own if r.upto > acked.get(r.actor, 0))
 
     def first_lacking(self, host: str) -> tuple[str, str] | None:
         """Return (store, key) of the first local update that the peer needs and lacks."""
         acked = self.peer(host).acked
-        for record in self._log.own:
+        for record in self.log.own:
             if record.upto > acked.get(record.actor, 0):
                 batch = batches.decode_record(self._body(record))
                 rows = batch.updates if isinstance(batch, batches.Batch) else []
@@ -485,7 +479,7 @@ class UpdateSender:
         for host in hosts:
             peer = self.peers.get(host)
             acked = {} if peer is None else peer.acked
-            for record in self._log.own:
+            for record in self.log.own:
                 if record.upto > acked.get(record.actor, 0):
                     position = min(position, record.position - 1)
                     break

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import ReplicaConfig
@@ -41,29 +42,21 @@ class OwnRecord(NamedTuple):
     size_bytes: int
 
 
+@dataclass(eq=False, repr=False)
 class RedoLog:
     """The log's records and group commits. Use it only from the owning thread."""
 
-    def __init__(
-        self,
-        engine: LogEngine,
-        scheduler: Scheduler,
-        config: ReplicaConfig,
-        *,
-        now: Callable[[], float],
-        before_commit: Callable[[], None],
-        on_synced: Callable[[int], None],
-        on_full: Callable[[bool], None],
-        on_fatal: Callable[[Exception], None],
-    ) -> None:
-        self._engine = engine
-        self._scheduler = scheduler
-        self._config = config
-        self._now = now
-        self._before_commit = before_commit
-        self._on_synced = on_synced
-        self._on_full = on_full
-        self._on_fatal = on_fatal
+    engine: LogEngine
+    scheduler: Scheduler
+    config: ReplicaConfig
+    _: KW_ONLY
+    now: Callable[[], float]
+    before_commit: Callable[[], None]
+    on_synced: Callable[[int], None]
+    on_full: Callable[[bool], None]
+    on_fatal: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
         self.group = 1
         """The commit group that receives new records."""
         self.synced = 0
@@ -95,7 +88,7 @@ class RedoLog:
     def records(self) -> Iterator[tuple[int, bytes]]:
         """Yield every record on disk, in order. Used at startup."""
         start = b""
-        while rows := self._engine.scan(LOG, start, limit=256):
+        while rows := self.engine.scan(LOG, start, limit=256):
             for key, value in rows:
                 yield int.from_bytes(key, "big"), value
             start = rows[-1][0] + b"\0"
@@ -117,10 +110,10 @@ class RedoLog:
     def body(self, position: int) -> bytes | None:
         """Read a record. Recent local records come from memory."""
         found = self._fresh.get(position)
-        return found or self._engine.get(LOG, position.to_bytes(8, "big"))
+        return found or self.engine.get(LOG, position.to_bytes(8, "big"))
 
     def meta(self, key: bytes) -> bytes | None:
-        return self._engine.get(META, key)
+        return self.engine.get(META, key)
 
     # --- writing ----------------------------------------------------------------------------------
 
@@ -163,23 +156,23 @@ class RedoLog:
         if self._planned or self._busy or self._stopped:
             return
         self._planned = True
-        if self._last_bytes >= self._config.gather_bytes_min:
-            share = min(1.0, self._last_bytes / self._config.gather_bytes_max)
-            wait_s = self._began_at + share * self._config.gather_s - self._now()
+        if self._last_bytes >= self.config.gather_bytes_min:
+            share = min(1.0, self._last_bytes / self.config.gather_bytes_max)
+            wait_s = self._began_at + share * self.config.gather_s - self.now()
             if wait_s > 0:
-                self._scheduler.call_later(wait_s, self._turn)
+                self.scheduler.call_later(wait_s, self._turn)
                 return
-        self._scheduler.call_soon(self._turn)
+        self.scheduler.call_soon(self._turn)
 
     def _turn(self) -> None:
         self._planned = False
         if self._busy or self._stopped:
             return
-        self._before_commit()
+        self.before_commit()
         if not self._forming and not self._meta and not self._dropped:
             return
         self._busy = True
-        self._began_at = self._now()
+        self._began_at = self.now()
         self._committing, self._forming = self._forming, []
         self._committing_meta, self._meta = self._meta, {}
         self._dropping, self._dropped = self._dropped, []
@@ -192,12 +185,12 @@ class RedoLog:
         self._retry = NO_TIMER
         if self._stopped:
             return
-        writer = self._engine.writer()
+        writer = self.engine.writer()
         if writer is None:
-            self._engine.when_writable(self._put)
+            self.engine.when_writable(self._put)
             return
         self._fill(writer)
-        self._engine.commit(self._on_committed)
+        self.engine.commit(self._on_committed)
 
     def _on_committed(self, error: Exception | None) -> None:
         if self._stopped:
@@ -205,51 +198,51 @@ class RedoLog:
         if isinstance(error, StorageFull):
             self._counts["full"] += 1
             self._note_full(full=True)
-            self._retry = self._scheduler.call_later(self._config.retry_s, self._put)
+            self._retry = self.scheduler.call_later(self.config.retry_s, self._put)
             return
         if error is not None:
-            self._on_fatal(error)
+            self.on_fatal(error)
             return
         self._note_full(full=False)
         self._counts["groups"] += 1
         self._counts["trimmed"] += len(self._dropping)
         self._committing, self._committing_meta = [], {}
         if self._is_commit_late():
-            self._stalled_at = self._now()
+            self._stalled_at = self.now()
         self._busy = False
         self.synced = self.group - 1
-        self._on_synced(self.synced)
+        self.on_synced(self.synced)
         self.plan()
 
     def _is_commit_late(self) -> bool:
-        return self._busy and self._now() - self._began_at > STALL_S
+        return self._busy and self.now() - self._began_at > STALL_S
 
     def has_stalled(self) -> bool:
         """Return whether the disk stalls now, or has stalled within `STALL_MEMORY_S`."""
-        return self._is_commit_late() or self._now() - self._stalled_at < STALL_MEMORY_S
+        return self._is_commit_late() or self.now() - self._stalled_at < STALL_MEMORY_S
 
     def _note_full(self, *, full: bool) -> None:
         if self.full != full:
             self.full = full
-            self._on_full(full)
+            self.on_full(full)
 
     def blocking(self) -> None:
         """Commit all records synchronously at shutdown. Raises `StorageFull` or `StorageFailed`."""
-        self._before_commit()
-        self._engine.commit_blocking()
+        self.before_commit()
+        self.engine.commit_blocking()
         while self._forming or self._meta or self._committing:
             if not self._committing:
                 self._committing, self._forming = self._forming, []
                 self._committing_meta, self._meta = self._meta, {}
                 self.group += 1
-            writer = self._engine.writer()
+            writer = self.engine.writer()
             if writer is None:
                 raise StorageFailed("the replica's log cannot be written any more")
             self._fill(writer)
-            self._engine.commit_blocking()
+            self.engine.commit_blocking()
             self._committing, self._committing_meta = [], {}
             self.synced = self.group - 1
-            self._on_synced(self.synced)
+            self.on_synced(self.synced)
 
     def _fill(self, writer: Writer) -> None:
         for position, body in self._committing:
@@ -272,7 +265,7 @@ class RedoLog:
     def poll(self) -> None:
         """Check for a finished commit without waiting for the next loop iteration."""
         if self._busy:
-            self._engine.poll()
+            self.engine.poll()
 
     # --- trimming ---------------------------------------------------------------------------------
 
@@ -286,7 +279,7 @@ class RedoLog:
         while self._foreign and self._foreign[0] < bound:
             drop.append(self._foreign.popleft())
         forced: OwnRecord | None = None
-        config = self._config
+        config = self.config
         while self.own and self.own[0].position < bound:
             over = (
                 self.own_bytes > config.retained_bytes_max

@@ -8,6 +8,7 @@ Hosts then read it from their own copy, which also works in a minority.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass
 
 from quorate.consistency.store.tokens import KEY_BYTES, Past, TokenSigner, key_of_secret
 from quorate.core.errors import Refused, Unavailable
@@ -16,51 +17,47 @@ from quorate.core.group.kv import KV
 KEY_NAME = "session-key"
 
 
+@dataclass(eq=False, repr=False)
 class Keyring:
     """Signs and verifies the session tokens of one cluster.
 
     `kv` is the group's `quorate` namespace. `peek()` returns this host's copy of the stored key.
     """
 
-    def __init__(
-        self,
-        cluster: str,
-        secret: str | None,
-        kv: KV,
-        *,
-        peek: Callable[[], object],
-        fresh_bytes: Callable[[int], bytes],
-        stable: Callable[[], Mapping[int, int]],
-        now: Callable[[], float],
-    ) -> None:
-        self._cluster = cluster
-        self._kv = kv
-        self._peek = peek
-        self._fresh_bytes = fresh_bytes
-        self._stable = stable
-        self._now = now
-        self._mint = None if secret is None else TokenSigner(cluster, key_of_secret(secret))
+    cluster: str
+    secret: str | None
+    kv: KV
+    _: KW_ONLY
+    peek: Callable[[], object]
+    fresh_bytes: Callable[[int], bytes]
+    stable: Callable[[], Mapping[int, int]]
+    now: Callable[[], float]
+
+    def __post_init__(self) -> None:
+        self._mint = (
+            None if self.secret is None else TokenSigner(self.cluster, key_of_secret(self.secret))
+        )
 
     def is_ready(self) -> bool:
         if self._mint is None:
-            key = self._peek()
+            key = self.peek()
             if isinstance(key, bytes) and len(key) == KEY_BYTES:
-                self._mint = TokenSigner(self._cluster, key)
+                self._mint = TokenSigner(self.cluster, key)
         return self._mint is not None
 
     async def ready(self, timeout: float | None = None) -> None:
         """Fetch or create the key within `timeout` seconds. Raises `Unavailable`."""
         if self.is_ready():
             return
-        began = self._now()
+        began = self.now()
         try:
-            key: object = self._fresh_bytes(KEY_BYTES)
-            await self._kv.cas(KEY_NAME, key, version=0, timeout=timeout)
+            key: object = self.fresh_bytes(KEY_BYTES)
+            await self.kv.cas(KEY_NAME, key, version=0, timeout=timeout)
         except Refused:
-            left_s = None if timeout is None else max(0.001, timeout - (self._now() - began))
-            key = await self._kv.get(KEY_NAME, timeout=left_s)
+            left_s = None if timeout is None else max(0.001, timeout - (self.now() - began))
+            key = await self.kv.get(KEY_NAME, timeout=left_s)
         if isinstance(key, bytes) and len(key) == KEY_BYTES:
-            self._mint = TokenSigner(self._cluster, key)
+            self._mint = TokenSigner(self.cluster, key)
 
     def token(self, past: Past) -> bytes:
         return self._ready_mint().make(past)
@@ -78,6 +75,6 @@ class Keyring:
 
     def prune(self, past: Past) -> Past:
         """Return `past` without the updates that every owner has on disk."""
-        stable = self._stable()
+        stable = self.stable()
         vector = {a: seq for a, seq in past.vector.items() if seq > stable.get(a, 0)}
         return past._replace(vector=vector)

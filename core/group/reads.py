@@ -53,31 +53,24 @@ class _Round:
     members: dict[Read, None] = field(default_factory=dict[Read, None])
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Reads:
     """Batches reads into ReadIndex rounds. It is used from one event loop."""
 
-    def __init__(
-        self,
-        *,
-        driver: ReadDriver,
-        clock: Clock,
-        scheduler: Scheduler,
-        deadlines: Deadlines,
-        make_future: Callable[[], asyncio.Future[int]],
-        leader_wait_s: float = 3.0,
-    ) -> None:
-        self._driver = driver
-        self._clock = clock
-        self._scheduler = scheduler
-        self._deadlines = deadlines
-        self._make_future = make_future
-        self._leader_wait_s = leader_wait_s
+    driver: ReadDriver
+    clock: Clock
+    scheduler: Scheduler
+    deadlines: Deadlines
+    make_future: Callable[[], asyncio.Future[int]]
+    leader_wait_s: float = 3.0
+
+    def __post_init__(self) -> None:
         self._waiting: dict[Read, None] = {}
         self._rounds: dict[_Round, None] = {}
         self._hold_until = 0.0
         self._flush_planned = False
         self._leader: str | None = None
-        self._no_leader_since = clock.monotonic()
+        self._no_leader_since = self.clock.monotonic()
         self.quorum_reachable = True
         self.why_no_leader: Callable[[], str | None] = lambda: None
         self.is_removed: Callable[[], bool] = lambda: False
@@ -87,7 +80,7 @@ class Reads:
         self._rounds_total = 0
         self.latency = Histogram()
         """The time from a call to its read point. All reads of a round count as its oldest read."""
-        deadlines.watch(self)
+        self.deadlines.watch(self)
 
     async def wait_read_point(self, timeout_s: float) -> int:
         """Wait until the local state has every write acknowledged before this call, and return the
@@ -110,9 +103,9 @@ class Reads:
                 f"{READS_WAITING_MAX} reads are already waiting on this host; slow down",
                 retry_after=FULL_RETRY_AFTER_S,
             )
-        now = self._clock.monotonic()
-        read = Read(self, self._make_future(), now)
-        read.bucket = self._deadlines.add(now + timeout_s, read)
+        now = self.clock.monotonic()
+        read = Read(self, self.make_future(), now)
+        read.bucket = self.deadlines.add(now + timeout_s, read)
         self._waiting[read] = None
         self._reads_total += 1
         self._plan_flush()
@@ -138,7 +131,7 @@ class Reads:
     def on_leader_change(self, leader: str | None) -> None:
         """Move all reads to the next round, because the old leader may never answer."""
         if leader is None and self._leader is not None:
-            self._no_leader_since = self._clock.monotonic()
+            self._no_leader_since = self.clock.monotonic()
         self._leader = leader
         self._hold_until = 0.0
         for round_ in list(self._rounds):
@@ -148,7 +141,7 @@ class Reads:
     def on_sweep(self, now: float) -> bool:
         for round_ in [r for r in self._rounds if now - r.started > ROUND_SILENCE_S]:
             self._give_up(round_)
-        is_overdue = self._leader is None and now - self._no_leader_since > self._leader_wait_s
+        is_overdue = self._leader is None and now - self._no_leader_since > self.leader_wait_s
         if is_overdue or self.is_removed():
             ending = self._why_no_leader()
             for read in list(self._waiting):
@@ -160,7 +153,7 @@ class Reads:
     def _plan_flush(self) -> None:
         if not self._flush_planned and self._waiting:
             self._flush_planned = True
-            self._scheduler.call_soon(self._on_turn)
+            self.scheduler.call_soon(self._on_turn)
 
     def _on_turn(self) -> None:
         self._flush_planned = False
@@ -169,14 +162,14 @@ class Reads:
     def _flush(self) -> None:
         if not self._waiting or len(self._rounds) >= ROUNDS_MAX or self._leader is None:
             return
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         if now < self._hold_until:
             return
         round_ = _Round(now, self._waiting)
         self._waiting = {}
         self._rounds[round_] = None
         self._rounds_total += 1
-        self._driver.read_index(lambda index, refusal: self._on_round(round_, index, refusal))
+        self.driver.read_index(lambda index, refusal: self._on_round(round_, index, refusal))
 
     def _on_round(self, round_: _Round, index: int | None, refusal: Any) -> None:
         if round_ in self._rounds:
@@ -190,7 +183,7 @@ class Reads:
             self._on_refused(round_, refusal)
             return
         if round_.members:
-            waited_s = self._clock.monotonic() - next(iter(round_.members)).called_at
+            waited_s = self.clock.monotonic() - next(iter(round_.members)).called_at
             self.latency.observe(waited_s, len(round_.members))
         for read in round_.members:
             if read.bucket is not None:
@@ -205,7 +198,7 @@ class Reads:
                 self._leave(read)
                 self._end(read, refusal_error(refusal, leader=self._leader))
             return
-        self._hold_until = self._clock.monotonic() + RETRY_PAUSE_S
+        self._hold_until = self.clock.monotonic() + RETRY_PAUSE_S
         self._waiting = {**round_.members, **self._waiting}
 
     def _give_up(self, round_: _Round) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from quorate.core.clock import Clock, Scheduler
@@ -40,6 +41,7 @@ EncodeBatch = Callable[[int, int, Sequence[tuple[Any, ...]]], bytes]
 """(session, ack_low, [(sequence, operation, *arguments)]) -> bytes"""
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Submitter:
     """Submits commands and resolves their futures. It is used from one event loop.
 
@@ -47,44 +49,34 @@ class Submitter:
     session that it has dropped.
     """
 
-    def __init__(
-        self,
-        *,
-        driver: SubmitDriver,
-        encode: EncodeBatch,
-        open_command: Callable[[int], tuple[Any, ...]],
-        is_session_expired: Callable[[Any], bool],
-        new_session_id: Callable[[], int],
-        clock: Clock,
-        scheduler: Scheduler,
-        deadlines: Deadlines,
-        make_future: Callable[[], asyncio.Future[Applied]],
-        limits: ProposerLimits | None = None,
-        storage_full: Callable[[], bool] = lambda: False,
-    ) -> None:
-        self._driver = driver
-        self._encode = encode
-        self._is_session_expired = is_session_expired
-        self._clock = clock
-        self._scheduler = scheduler
-        self._deadlines = deadlines
-        self._make_future = make_future
-        self._storage_full = storage_full
+    driver: SubmitDriver
+    encode: EncodeBatch
+    open_command: Callable[[int], tuple[Any, ...]]
+    is_session_expired: Callable[[Any], bool]
+    new_session_id: Callable[[], int]
+    clock: Clock
+    scheduler: Scheduler
+    deadlines: Deadlines
+    make_future: Callable[[], asyncio.Future[Applied]]
+    limits: ProposerLimits | None = None
+    storage_full: Callable[[], bool] = lambda: False
+
+    def __post_init__(self) -> None:
         self.proposer = Proposer(
-            limits or ProposerLimits(),
-            new_session_id,
-            open_command,
+            self.limits or ProposerLimits(),
+            self.new_session_id,
+            self.open_command,
             make_waiter=_NullWaiter,
-            no_leader_since=clock.monotonic(),
+            no_leader_since=self.clock.monotonic(),
         )
         self._flush_planned = False
         self.latency = Histogram()
         """The time from a call to its result, taken from the oldest command of each entry."""
-        deadlines.watch(self)
+        self.deadlines.watch(self)
 
     def use_encoder(self, encode: EncodeBatch) -> None:
         """Encode batches with `encode` from now on."""
-        self._encode = encode
+        self.encode = encode
 
     async def call(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Applied:
         """Apply `command` once, and return (index, term, result).
@@ -101,17 +93,17 @@ class Submitter:
 
     def submit_nowait(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Pending:
         """Queue `command`, or raise `Overloaded` or `Stopped`. Its waiter gets the result."""
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         deadline = now + timeout_s
         pending = Pending(
-            command, size_bytes + COMMAND_OVERHEAD_BYTES, self._make_future(), deadline, self, now
+            command, size_bytes + COMMAND_OVERHEAD_BYTES, self.make_future(), deadline, self, now
         )
         if evicted := self.proposer.add(pending, now):
             self._end(evicted)
-        pending.bucket = self._deadlines.add(deadline, pending)
+        pending.bucket = self.deadlines.add(deadline, pending)
         if not self._flush_planned:
             self._flush_planned = True
-            self._scheduler.call_soon(self._flush)
+            self.scheduler.call_soon(self._flush)
         return pending
 
     def abandon(self, pending: Pending) -> None:
@@ -125,7 +117,7 @@ class Submitter:
 
     def on_applied(self, index: int, term: int, results: Sequence[tuple[int, int, Any]]) -> None:
         """Resolve this host's commands in an applied entry."""
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         settled = self.proposer.on_results(results, now)
         if not settled:
             return
@@ -134,7 +126,7 @@ class Submitter:
                 self.latency.observe(now - pending.called_at, len(settled) - uncalled)
                 break
         expired: list[Pending] = []
-        is_session_expired = self._is_session_expired
+        is_session_expired = self.is_session_expired
         for pending, result in settled:
             if is_session_expired(result):
                 expired.append(pending)
@@ -151,7 +143,7 @@ class Submitter:
             self._plan_flush()
 
     def on_leader_change(self, leader: str | None) -> None:
-        self.proposer.on_leader(leader, self._clock.monotonic())
+        self.proposer.on_leader(leader, self.clock.monotonic())
         self._plan_flush()
 
     def on_snapshot_installed(self) -> None:
@@ -173,7 +165,7 @@ class Submitter:
             pending.waiter.set_exception(error)
 
     def on_sweep(self, now: float) -> bool:
-        self.proposer.storage_full = self._storage_full()
+        self.proposer.storage_full = self.storage_full()
         self._end(self.proposer.on_sweep(now))
         self._send(now)
         return self.proposer.busy
@@ -183,23 +175,23 @@ class Submitter:
     def _plan_flush(self) -> None:
         if not self._flush_planned and self.proposer.busy:
             self._flush_planned = True
-            self._scheduler.call_soon(self._flush)
+            self.scheduler.call_soon(self._flush)
 
     def _flush(self) -> None:
         self._flush_planned = False
-        self._send(self._clock.monotonic())
+        self._send(self.clock.monotonic())
         if self.proposer.busy:
-            self._deadlines.wake()
+            self.deadlines.wake()
 
     def _send(self, now: float) -> None:
         if self.proposer.backlog.is_standing:
             self._end(self.proposer.review(now))
         for batch in self.proposer.take(now):
-            data = self._encode(batch.session, batch.ack_low, batch.commands())
-            self._driver.submit(data, _RefusalCallback(self, batch))
+            data = self.encode(batch.session, batch.ack_low, batch.commands())
+            self.driver.submit(data, _RefusalCallback(self, batch))
 
     def on_refused(self, batch: Batch, refusal: Any) -> None:
-        self._end(self.proposer.on_refused(batch, refusal, self._clock.monotonic()))
+        self._end(self.proposer.on_refused(batch, refusal, self.clock.monotonic()))
 
     def _end(self, ended: Ended) -> None:
         for pending, error in ended:

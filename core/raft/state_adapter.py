@@ -13,6 +13,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -244,34 +245,30 @@ def _to_manifest(snapshot: Snapshot) -> Manifest:
     }
 
 
+@dataclass(eq=False, repr=False)
 class LmdbGenerations:
     """State generations as LMDB folders below `folder`."""
 
-    def __init__(
-        self,
-        folder: Path,
-        *,
-        cluster_id: str,
-        post: Callable[[Callable[[], object]], object],
-        call_later: Callable[[float, Callable[[], object]], object],
-        faults: StorageFaults = NO_FAULTS,
-    ) -> None:
-        self.files = StateGenerations(folder)
-        self._cluster_id = cluster_id
-        self._post = post
-        self._call_later = call_later
-        self._faults = faults
+    folder: Path
+    _: KW_ONLY
+    cluster_id: str
+    post: Callable[[Callable[[], object]], object]
+    call_later: Callable[[float, Callable[[], object]], object]
+    faults: StorageFaults = NO_FAULTS
+
+    def __post_init__(self) -> None:
+        self.files = StateGenerations(self.folder)
 
     def open(self, generation: str) -> LmdbEngine:
         """Open a generation. States are copied between hosts, so the identity omits the host."""
         return LmdbEngine(
             self.files.path_of(generation or FIRST_GENERATION),
             tables=TABLES,
-            post=self._post,
-            call_later=self._call_later,
+            post=self.post,
+            call_later=self.call_later,
             format_version=STATE_FORMAT,
-            identity={"cluster": self._cluster_id},
-            faults=self._faults,
+            identity={"cluster": self.cluster_id},
+            faults=self.faults,
         )
 
     def remove_others(self, keep: str) -> None:

@@ -12,6 +12,7 @@ import logging
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from quorate.core.retry import backoff_s
@@ -39,39 +40,31 @@ def _nothing(*_: object) -> None:
     return None
 
 
+@dataclass(eq=False, repr=False)
 class Link:
     """The link from this host to `peer`. `send` never waits, and never raises network errors."""
 
-    def __init__(
-        self,
-        peer: str,
-        shared: MeshState,
-        *,
-        address: str,
-        why_not: Callable[[str, PeerMetadata], str],
-        on_about: Callable[[str, PeerMetadata], object],
-        on_up: Callable[[str], object],
-        on_down: Callable[[str], object],
-        on_problem: Callable[[str, str], object],
-    ) -> None:
-        self.peer = peer
-        self.address = address
-        """The address for the next connection attempt."""
+    peer: str
+    shared: MeshState
+    _: KW_ONLY
+    address: str
+    """The address for the next connection attempt."""
+    why_not: Callable[[str, PeerMetadata], str]
+    on_about: Callable[[str, PeerMetadata], object]
+    on_up: Callable[[str], object]
+    on_down: Callable[[str], object]
+    on_problem: Callable[[str, str], object]
+
+    def __post_init__(self) -> None:
         self.reach = PeerLiveness()
         self.problem = ""
         self.peer_boot = b""
         self.up = False
         self.up_since_s = 0.0
         self.connects = self.bytes_out = 0
-        self._ticked_at_s = self._awake_since_s = shared.clock.monotonic()
-        self._shared = shared
-        self.why_not = why_not
-        self._on_about = on_about
-        self._on_up = on_up
-        self._on_down = on_down
-        self._on_problem = on_problem
-        self.lanes = SendQueues(shared.limits)
-        self._batch_bytes = shared.limits.chunk_bytes // 2
+        self._ticked_at_s = self._awake_since_s = self.shared.clock.monotonic()
+        self.lanes = SendQueues(self.shared.limits)
+        self._batch_bytes = self.shared.limits.chunk_bytes // 2
         self._pacer = Pacer(self.lanes)
         self._connection: OutboundConnection | None = None
         self._attempt = 0
@@ -81,7 +74,7 @@ class Link:
         self._wake = asyncio.Event()
         self._writable: list[tuple[Lane, asyncio.Future[bool]]] = []
         self._task: asyncio.Task[None] | None = None
-        self._resolver = outbound.Resolver(shared.loop)
+        self._resolver = outbound.Resolver(self.shared.loop)
 
     # --- sending ------------------------------------------------------------------------------
 
@@ -91,7 +84,7 @@ class Link:
             return False
         if not self._flush_planned and not self._paused:  # `_plan_flush`, without the call
             self._flush_planned = True
-            self._shared.plan_flush(self._flush)
+            self.shared.plan_flush(self._flush)
         return True
 
     def send_control(self, whole_frame: bytes) -> None:
@@ -103,7 +96,7 @@ class Link:
     def _plan_flush(self) -> None:
         if not self._flush_planned and not self._paused:
             self._flush_planned = True
-            self._shared.plan_flush(self._flush)
+            self.shared.plan_flush(self._flush)
 
     async def wait_writable(self, lane: Lane) -> bool:
         """Wait until `lane` is at most half full. False when the link is, or goes, down."""
@@ -111,7 +104,7 @@ class Link:
             return False
         if self.lanes.room(lane):
             return True
-        future: asyncio.Future[bool] = self._shared.loop.create_future()
+        future: asyncio.Future[bool] = self.shared.loop.create_future()
         self._writable.append((lane, future))
         try:
             return await future
@@ -126,20 +119,20 @@ class Link:
         if connection is None or not self.up:
             return
         written = 0
-        lanes, now_s = self.lanes, self._shared.clock.monotonic()
+        lanes, now_s = self.lanes, self.shared.clock.monotonic()
         while lanes.has_frames and not self._paused:
             if not (frames := self._pacer.take(self._batch_bytes, now_s)):
                 break
             data = frames[0] if len(frames) == 1 else b"".join(frames)
-            self._shared.counters.frames_out += len(frames)
+            self.shared.counters.frames_out += len(frames)
             write_if_open(connection.transport, data)
             written += len(data)
             if written >= TURN_BYTES_MAX and lanes.has_frames and not self._paused:
                 self._flush_planned = True
-                self._shared.loop.call_soon(self._flush)
+                self.shared.loop.call_soon(self._flush)
                 break
         self.bytes_out += written
-        self._shared.counters.bytes_out += written
+        self.shared.counters.bytes_out += written
         if self._writable:
             self._release()
 
@@ -162,11 +155,11 @@ class Link:
 
     def start(self) -> None:
         """Start connecting, and keep reconnecting until `close`."""
-        self._task = self._shared.loop.create_task(self._run(), name=f"link to {self.peer}")
+        self._task = self.shared.loop.create_task(self._run(), name=f"link to {self.peer}")
 
     async def close(self) -> None:
         """Close the connection. No callbacks run afterwards."""
-        self._on_about = self._on_down = self._on_up = self._on_problem = _nothing
+        self.on_about = self.on_down = self.on_up = self.on_problem = _nothing
         if self.up and self._connection is not None and not self._paused:
             # The last replies and tells may be waiting only for the window.
             self._connection.write(b"".join(self.lanes.take(SOCKET_BYTES)))
@@ -184,19 +177,19 @@ class Link:
         if self._connection is not None:
             self._connection.fail(why)
         if self._dialling is not None and not self._dialling.expired():
-            self._dialling.reschedule(self._shared.loop.time())
+            self._dialling.reschedule(self.shared.loop.time())
         self._wake.set()
 
     def kick(self) -> None:
         """Ping, or reconnect without backoff, because the peer has just connected to this host."""
         if self.up:
-            self._ping(self._shared.clock.monotonic())
+            self._ping(self.shared.clock.monotonic())
         else:
             self._wake.set()
 
     def on_tick(self, now_s: float) -> None:
         """Send a ping, or reconnect if nothing has been acknowledged for too long."""
-        late = now_s - self._ticked_at_s > 2.5 * self._shared.limits.ping_interval_s
+        late = now_s - self._ticked_at_s > 2.5 * self.shared.limits.ping_interval_s
         self._ticked_at_s = now_s
         if late:  # this host was stalled, so the peer's replies may be unread
             self._awake_since_s = now_s
@@ -204,7 +197,7 @@ class Link:
         if not self.up:
             return
         silence = self.silent_s(now_s)
-        if silence > self._shared.limits.link_silence_max_s:
+        if silence > self.shared.limits.link_silence_max_s:
             self.redial(f"nothing was acknowledged for {silence:.1f} s")
         else:
             self._ping(now_s)
@@ -218,7 +211,7 @@ class Link:
         self.send_control(number_frame(Kind.PING, number))
 
     async def _run(self) -> None:
-        limits = self._shared.limits
+        limits = self.shared.limits
         while True:
             self._wake.clear()
             try:
@@ -227,11 +220,11 @@ class Link:
                 self._set_problem(str(error) or type(error).__name__)
                 if isinstance(error.__cause__, ssl.SSLError):
                     self.on_error(str(error))
-            if self.up_since_s and self._shared.clock.monotonic() - self.up_since_s > STEADY_S:
+            if self.up_since_s and self.shared.clock.monotonic() - self.up_since_s > STEADY_S:
                 self._attempt = 0
             self.up_since_s = 0.0
             self._attempt += 1
-            jitter = 1 - self._shared.rng.random()
+            jitter = 1 - self.shared.rng.random()
             delay_s = backoff_s(self._attempt, limits.backoff_min_s, limits.backoff_max_s, jitter)
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):
@@ -239,8 +232,8 @@ class Link:
 
     async def _once(self) -> None:
         """Run one connection until it ends, and raise the cause."""
-        shared, address = self._shared, self.address
-        self._shared.sequence += 1
+        shared, address = self.shared, self.address
+        self.shared.sequence += 1
         me = Dialler(
             shared.me, to=self.peer, sequence=shared.sequence, nonce=shared.fresh_bytes(NONCE_BYTES)
         )
@@ -260,10 +253,10 @@ class Link:
             self._go_down()
 
     async def _dial(self, address: str, connection: OutboundConnection) -> None:
-        seconds = self._shared.limits.dial_deadline_s
+        seconds = self.shared.limits.dial_deadline_s
         try:
             async with asyncio.timeout(seconds) as self._dialling:
-                await outbound.connect(address, self._resolver, connection, self._shared)
+                await outbound.connect(address, self._resolver, connection, self.shared)
         except TimeoutError:
             raise TimeoutError(f"no connection to {address} within {seconds} s") from None
         except OSError as error:
@@ -273,16 +266,16 @@ class Link:
 
     def on_established(self, established: AuthenticatedPeer) -> None:
         """Mark the link as up after a successful handshake."""
-        self._on_about(self.peer, established.about)
+        self.on_about(self.peer, established.about)
         if self._connection is None:
             return  # the peer's `about` led to a new address
-        now_s = self._shared.clock.monotonic()
+        now_s = self.shared.clock.monotonic()
         self.up, self.up_since_s, self.problem = True, now_s, ""
-        self._paused = self._shared.is_removed = False
+        self._paused = self.shared.is_removed = False
         self.peer_boot = established.boot
         log.debug("link to %s is up (%s)", self.peer, self.address)
         self._ping(now_s)
-        self._on_up(self.peer)
+        self.on_up(self.peer)
 
     def _go_down(self) -> None:
         self._connection = None
@@ -293,11 +286,11 @@ class Link:
         self._release()
         if was_up:
             log.debug("link to %s is down", self.peer)
-            self._on_down(self.peer)
+            self.on_down(self.peer)
 
     def on_ack(self, number: int) -> None:
         """Record that the peer received a ping or a mark."""
-        now_s = self._shared.clock.monotonic()
+        now_s = self.shared.clock.monotonic()
         self.reach.on_ack(number, now_s)
         self._pacer.on_ack(number, now_s)
         if self.lanes.has_frames:
@@ -309,13 +302,13 @@ class Link:
 
     def on_error(self, text: str) -> None:
         """Report a problem that needs an operator."""
-        self._on_problem(self.peer, text)
+        self.on_problem(self.peer, text)
 
     def _set_problem(self, text: str) -> None:
         if text and text != self.problem:
             self.problem = text
             log.log(
-                self._shared.once(logging.INFO, self.peer, text), "link to %s: %s", self.peer, text
+                self.shared.once(logging.INFO, self.peer, text), "link to %s: %s", self.peer, text
             )
 
     def statistics(self) -> dict[str, object]:

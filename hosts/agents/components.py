@@ -136,7 +136,7 @@ class AgentComponents:
             self.lease,
             self.states,
             on_dead=self.dead_letters.add,
-            send_back=lambda name, message: self.inbox.send_back(name, message),
+            reroute=lambda name, message: self.inbox.send_back(name, message),
             repair_of=lambda activation: self.restarts.repair_of(activation),
             on_started=lambda activation: self.restarts.on_brought_up(activation),
             on_broke=lambda activation, error: self.restarts.on_broke(activation, error),

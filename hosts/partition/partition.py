@@ -273,7 +273,7 @@ class Partition:
                 event.peers,
                 apart_s=event.lasted_s,
                 healed_at=event.at,
-                now=now,
+                began_at=now,
                 keys_max=REPORT_KEYS_MAX,
             )
         )

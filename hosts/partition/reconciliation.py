@@ -9,6 +9,7 @@ module does no I/O.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass
 from itertools import islice
 from typing import Any, Literal, NamedTuple
 
@@ -51,41 +52,36 @@ class Diverged(NamedTuple):
         }
 
 
+@dataclass(eq=False, repr=False)
 class Reconciliation:
     """One reconciliation report. `peers` are the hosts that became reachable again."""
 
-    def __init__(
-        self,
-        number: int,
-        host: str,
-        peers: tuple[str, ...],
-        *,
-        apart_s: float,
-        healed_at: float,
-        now: float,
-        keys_max: int,
-    ) -> None:
-        self.number = number
-        self.host = host
-        self.peers = peers
-        self.apart_s = apart_s
-        self.healed_at = healed_at
-        self.began_at = now
-        """When the report opened, by the monotonic clock."""
+    number: int
+    host: str
+    peers: tuple[str, ...]
+    _: KW_ONLY
+    apart_s: float
+    healed_at: float
+    began_at: float
+    """When the report opened, by the monotonic clock."""
+    keys_max: int
+
+    def __post_init__(self) -> None:
         self.outcome: Outcome = "running"
         self.keys_not_looked_at = 0
         """Changed keys that were dropped unexamined because there were too many."""
         self.why = ""
-        self._keys_max = keys_max
         self._diverged: dict[tuple[str, str], Diverged] = {}
         self.diverged_keys = 0
         self._took_s: float | None = None
-        self._pending = set(peers)
+        self._pending = set(self.peers)
         names: tuple[str, ...] = ("keys_sent", "keys_received", "exchanges")
         names += ("bytes_sent", "bytes_received")
-        self._traffic: dict[str, dict[str, int]] = {peer: dict.fromkeys(names, 0) for peer in peers}
-        self._sent: dict[str, set[tuple[str, str]]] = {peer: set() for peer in peers}
-        self._received: dict[str, set[tuple[str, str]]] = {peer: set() for peer in peers}
+        self._traffic: dict[str, dict[str, int]] = {
+            peer: dict.fromkeys(names, 0) for peer in self.peers
+        }
+        self._sent: dict[str, set[tuple[str, str]]] = {peer: set() for peer in self.peers}
+        self._received: dict[str, set[tuple[str, str]]] = {peer: set() for peer in self.peers}
 
     # --- findings ---------------------------------------------------------------------------------
 
@@ -99,7 +95,7 @@ class Reconciliation:
             self._diverged[place] = _joined(known, found)
             return
         self.diverged_keys += 1
-        if len(self._diverged) < self._keys_max:
+        if len(self._diverged) < self.keys_max:
             cut = found.losers[:VERSIONS_SHOWN_MAX]
             self._diverged[place] = found._replace(losers=cut)
 

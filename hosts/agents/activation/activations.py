@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.admission import LineStatistics
@@ -57,60 +58,44 @@ SLICE_AGENTS_MIN: Final = 256
 """Each tick checks this many agents for idleness, or a tenth of them if that is more."""
 
 
+@dataclass(eq=False, repr=False)
 class Activations:
-    """The activations of one host. It implements `ActivationHost` for them."""
+    """The activations of one host. It implements `ActivationHost` for them.
 
-    def __init__(
-        self,
-        context: AgentContext,
-        classes: Classes,
-        bindings: Bindings,
-        directory: Directory,
-        lease: HostLease,
-        states: AgentStates,
-        *,
-        on_dead: Callable[[str, Message, str], None],
-        send_back: Callable[[str, Message], None],
-        repair_of: Callable[[Activation], Work | None],
-        on_started: Callable[[Activation], None],
-        on_broke: Callable[[Activation, QuorateError], None],
-        on_corrupt: Callable[[Activation, QuorateError], None],
-        on_rebound: Callable[[Activation, AgentRecord], None],
-        on_asked: Callable[[Activation, Message], bool],
-        stand_in: Callable[[AgentRecord], Activation | None],
-    ) -> None:
-        """Create the registry with callbacks into the higher layers.
+    `on_dead(name, message, why)` records an unhandled tell. `reroute(name, message)` sends back
+    a message that did not start here. `on_broke(activation, error)` reports a failed
+    activation. `on_rebound(activation, record)` reports a later binding to any host.
+    `stand_in(record)` returns the temporary instance to use without a majority. For the others,
+    see `ActivationHost`.
+    """
 
-        `on_dead(name, message, why)` records an unhandled tell. `send_back(name, message)` reroutes
-        a message that did not start here. `on_broke(activation, error)` reports a failed
-        activation. `on_rebound(activation, record)` reports a later binding to any host.
-        `stand_in(record)` returns the temporary instance to use without a majority. For the others,
-        see `ActivationHost`.
-        """
-        self.context = context
-        self.now = context.group.clock.monotonic
-        self.pace = TurnGate(context.loop, self.now)
+    context: AgentContext
+    classes: Classes
+    bindings: Bindings
+    directory: Directory
+    lease: HostLease
+    states: AgentStates
+    _: KW_ONLY
+    on_dead: Callable[[str, Message, str], None]
+    reroute: Callable[[str, Message], None]
+    repair_of: Callable[[Activation], Work | None]
+    on_started: Callable[[Activation], None]
+    on_broke: Callable[[Activation, QuorateError], None]
+    on_corrupt: Callable[[Activation, QuorateError], None]
+    on_rebound: Callable[[Activation, AgentRecord], None]
+    on_asked: Callable[[Activation, Message], bool]
+    stand_in: Callable[[AgentRecord], Activation | None]
+
+    def __post_init__(self) -> None:
+        self.now = self.context.group.clock.monotonic
+        self.pace = TurnGate(self.context.loop, self.now)
         self.mailboxes = LineStatistics()
-        has_threads = isinstance(context.group.clock, SystemClock)  # the simulator has none
-        self.pools = Pools(context.loop, self.now, classes.pools, threads=has_threads)
-        self.crashes = Crashes(context, bindings, lease)
-        self._classes = classes
-        self._bindings = bindings
-        self._directory = directory
-        self._lease = lease
-        self._states = states
-        self.may_act = lease.valid
-        self.wait_valid = lease.wait_valid
-        self.open_state = states.open
-        self.on_dead = on_dead
-        self._send_back = send_back
-        self.repair_of = repair_of
-        self.on_started = on_started
-        self._on_broke = on_broke
-        self.on_corrupt = on_corrupt
-        self._on_rebound = on_rebound
-        self.on_asked = on_asked
-        self._stand_in = stand_in
+        has_threads = isinstance(self.context.group.clock, SystemClock)  # the simulator has none
+        self.pools = Pools(self.context.loop, self.now, self.classes.pools, threads=has_threads)
+        self.crashes = Crashes(self.context, self.bindings, self.lease)
+        self.may_act = self.lease.valid
+        self.wait_valid = self.lease.wait_valid
+        self.open_state = self.states.open
         self.services: Any = None
         self.is_stopping = False
         """Whether a graceful shutdown has begun. It takes locks and leases from running turns."""
@@ -145,7 +130,7 @@ class Activations:
         """
         me = self.context.host_id
         found = self.live.get(target)
-        record = found.record if found is not None else self._directory.lookup(target)
+        record = found.record if found is not None else self.directory.lookup(target)
         if record is None or epoch > record.epoch:
             if home_of(target) is not None or (
                 record is None and self.context.group.machine.revision >= epoch
@@ -154,10 +139,10 @@ class Activations:
             raise Moved(f"host {me!r} does not know the location of agent {target!r} yet")
         if found is not None:
             return found
-        instead = self._stand_in(record) if self.context.cut_off() else None
+        instead = self.stand_in(record) if self.context.cut_off() else None
         if instead is not None:
             return instead
-        if record.host != me or record.lease != self._lease.lease:
+        if record.host != me or record.lease != self.lease.lease:
             raise Moved(
                 f"agent {target!r} is not on host {me!r}",
                 host=record.host,
@@ -178,7 +163,7 @@ class Activations:
 
     def bring_up(self, record: AgentRecord) -> Activation:
         """Create an activation for a binding to this host. Raises `UnknownClass`, `UsageError`."""
-        activation = Activation(self, record, self._classes.find(record.kind), spec_of(record.spec))
+        activation = Activation(self, record, self.classes.find(record.kind), spec_of(record.spec))
         key = (record.name, record.life)
         _, activation.restored = self._checkpoints.pop(key, (0, None))
         self.live[record.name] = activation
@@ -220,7 +205,7 @@ class Activations:
             reason = reason_of(cause, REASON_CHARS_MAX, counts=activation.start_counts)
             self._spawn(self._stop_binding(activation, reason))
         else:
-            self._on_broke(activation, cause)
+            self.on_broke(activation, cause)
 
     async def _stop_binding(self, activation: Activation, reason: str) -> None:
         """Stop an agent in the Raft group, retrying until the lease would have expired anyway.
@@ -232,7 +217,7 @@ class Activations:
         try:
             for _ in range(5):
                 try:
-                    await self._bindings.stop(
+                    await self.bindings.stop(
                         name,
                         epoch=activation.epoch,
                         life=activation.life,
@@ -257,7 +242,7 @@ class Activations:
                 if activation is not None and home_of(name) is None:
                     self._on_died(activation, why.partition(" ")[2])
                 continue
-            mine = record.host == self.context.host_id and record.lease == self._lease.lease
+            mine = record.host == self.context.host_id and record.lease == self.lease.lease
             kept = self._checkpoints.get((name, record.life))
             if kept is not None and not mine and record.epoch > kept[0]:
                 self.forget(name, record.life)  # the source may have failed to cancel the move
@@ -267,7 +252,7 @@ class Activations:
             elif activation.life == record.life and (mine or activation.epoch == record.epoch):
                 activation.take(record)
             elif activation.epoch < record.epoch:
-                self._on_rebound(activation, record)
+                self.on_rebound(activation, record)
                 if mine and name not in self.live and self._wanted(record):
                     self._bring_up_quietly(record)
 
@@ -277,7 +262,7 @@ class Activations:
             return False
         if record.status == "starting" or (record.name, record.life) in self._checkpoints:
             return True
-        cls = self._classes.get(record.kind)
+        cls = self.classes.get(record.kind)
         return record.status == "placed" and cls is not None and cls.cls.eager
 
     def _bring_up_quietly(self, record: AgentRecord) -> None:
@@ -290,7 +275,7 @@ class Activations:
 
     async def _refuse_start(self, record: AgentRecord, why: str) -> None:
         try:
-            await self._bindings.stop(
+            await self.bindings.stop(
                 record.name, epoch=record.epoch, life=record.life, reason=why[:REASON_CHARS_MAX]
             )
         except QuorateError as error:
@@ -332,7 +317,7 @@ class Activations:
                 )
         activation.become(LifecycleEvent.STOPPED)
         keep_state = activation.cls.cls.keep_state
-        self._states.on_died(activation.name, activation.life, keep_state=keep_state)
+        self.states.on_died(activation.name, activation.life, keep_state=keep_state)
 
     def on_stops_itself(self, activation: Activation, reason: str) -> None:
         """Propose the stop that an agent requested. Applying the stop ends the activation.
@@ -357,7 +342,7 @@ class Activations:
             if message.kind == "call":
                 message.fail(Fenced(f"agent {name!r} left this host"))
             else:
-                self._send_back(name, message)
+                self.reroute(name, message)
 
     def lose_all(self) -> None:
         """End the activations that depended on the lease, which has been lost.
@@ -369,8 +354,8 @@ class Activations:
             if home_of(activation.name) is None and not activation.degraded:
                 self.lose(activation)
 
-        self._lease.released.clear()
-        self._for_each(lose, self._lease.released.set)
+        self.lease.released.clear()
+        self._for_each(lose, self.lease.released.set)
 
     def resume_all(self) -> None:
         """Wake the activations, because the lease is valid again."""

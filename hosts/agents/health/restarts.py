@@ -11,6 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import (
@@ -92,6 +93,7 @@ def _is_permanent(error: QuorateError) -> bool:
     return isinstance(error, UsageError) and not isinstance(error, Unreadable)
 
 
+@dataclass(eq=False, repr=False)
 class Restarts:
     """Restarts the agents of one host.
 
@@ -99,22 +101,16 @@ class Restarts:
     next_epoch)` keeps the agent's earlier messages valid.
     """
 
-    def __init__(
-        self,
-        context: AgentContext,
-        bindings: Bindings,
-        this_host: DeliveryHost,
-        *,
-        let_go: Callable[[Activation], None],
-        vouch: Callable[[str, int, int], None],
-    ) -> None:
-        self._context = context
-        self._group = context.group
-        self._now = context.group.clock.monotonic
-        self._bindings = bindings
-        self._this_host = this_host
-        self._let_go = let_go
-        self._vouch = vouch
+    context: AgentContext
+    bindings: Bindings
+    this_host: DeliveryHost
+    _: KW_ONLY
+    let_go: Callable[[Activation], None]
+    vouch: Callable[[str, int, int], None]
+
+    def __post_init__(self) -> None:
+        self._group = self.context.group
+        self._now = self.context.group.clock.monotonic
         self._times: dict[Incarnation, list[float]] = {}
         self._transient_failures: dict[Incarnation, int] = {}
         self._waiting: dict[str, tuple[int, str]] = {}
@@ -122,7 +118,7 @@ class Restarts:
         self._repairs: dict[Incarnation, Work] = {}
         self.reasons: dict[Incarnation, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
-        self._tasks = TaskSet(context.group.own_loop, "restart")
+        self._tasks = TaskSet(self.context.group.own_loop, "restart")
         self._stopped = False
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
         self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
@@ -132,7 +128,7 @@ class Restarts:
 
     def on_broke(self, activation: Activation, error: QuorateError) -> None:
         """Handle a failed activation of an agent that is still bound to this host."""
-        self._context.error_log.failed(_activating(activation.name), error)
+        self.context.error_log.failed(_activating(activation.name), error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
         if wait_s is None and self._is_transient(error, has_run=has_run):
@@ -165,7 +161,7 @@ class Restarts:
             self._later(activation, why, wait_s, fresh=True)
         else:
             self._give_up(activation, why)
-        self._let_go(activation)
+        self.let_go(activation)
 
     def _next_s(self, activation: Activation) -> float | None:
         """Count a restart and return its backoff, or None if the limit is reached."""
@@ -213,31 +209,31 @@ class Restarts:
             if self._waiting.get(name, (0,))[0] == epoch:
                 del self._waiting[name]
         record = self._group.machine.agent(name)
-        if record is None or not self._this_host.placed_here(record) or record.status == "failed":
+        if record is None or not self.this_host.placed_here(record) or record.status == "failed":
             return
         self._counts["restarts"] += 1
         try:
-            self._this_host.bring_up(name)
+            self.this_host.bring_up(name)
         except QuorateError as error:  # the next message retries the activation
-            self._context.error_log.failed(_activating(name), error)
+            self.context.error_log.failed(_activating(name), error)
 
     async def _rebind(self, name: str, epoch: int) -> None:
         """Rebind the agent to this host under a new epoch."""
         while not self._stopped:
             record = self._group.machine.agent(name)
-            if record is None or record.epoch != epoch or not self._this_host.placed_here(record):
+            if record is None or record.epoch != epoch or not self.this_host.placed_here(record):
                 return
             try:
-                bound = await self._bindings.bind(
+                bound = await self.bindings.bind(
                     name, epoch, record.host, record.lease, "move", timeout=CALL_TIMEOUT_S
                 )
             except Refused:
                 return  # it has moved or died
             except QuorateError as error:
-                self._context.error_log.failed(_activating(name), error)
+                self.context.error_log.failed(_activating(name), error)
                 await asyncio.sleep(AGAIN_S)
                 continue
-            self._vouch(name, epoch, bound.epoch)
+            self.vouch(name, epoch, bound.epoch)
             return
 
     def check(self, name: str) -> None:
@@ -252,7 +248,7 @@ class Restarts:
 
     def on_brought_up(self, activation: Activation) -> None:
         """Record a successful activation. Earlier restarts still count until their window ends."""
-        self._context.error_log.succeeded(_activating(activation.name))
+        self.context.error_log.succeeded(_activating(activation.name))
         if self._repairs or self._transient_failures:
             self._repairs.pop((activation.name, activation.life), None)
             self._transient_failures.pop((activation.name, activation.life), None)
@@ -262,18 +258,18 @@ class Restarts:
     def _give_up(self, activation: Activation, why: str) -> None:
         self._counts["given_up"] += 1
         name, epoch = activation.name, activation.epoch
-        self._context.on_problem(
+        self.context.on_problem(
             f"agent {name!r} is marked as failed and will not be restarted: {why}"
         )
-        self._context.error_log.succeeded(_activating(name))
+        self.context.error_log.succeeded(_activating(name))
         self._repairs.pop((name, activation.life), None)
         self._record_failure(activation, why)
 
         async def tell() -> None:
             try:
-                await self._bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
+                await self.bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
             except QuorateError as error:
-                self._context.on_problem(f"agent {name!r} could not be marked as failed: {error}")
+                self.context.on_problem(f"agent {name!r} could not be marked as failed: {error}")
             finally:
                 if self._waiting.get(name, (0,))[0] == epoch:
                     del self._waiting[name]
@@ -288,7 +284,7 @@ class Restarts:
         if record is None:
             raise AgentNotFound(f"agent {name!r} does not exist")
         self._times.pop((name, record.life), None)
-        await self._bindings.update(name, record.epoch, status="placed", timeout=timeout)
+        await self.bindings.update(name, record.epoch, status="placed", timeout=timeout)
 
     # --- shutdown ---------------------------------------------------------------------------------
 
@@ -297,7 +293,7 @@ class Restarts:
 
         async def end(one: Activation) -> None:
             with suppress(QuorateError):  # then it counts like the death of this host
-                await self._bindings.stop(
+                await self.bindings.stop(
                     one.name,
                     epoch=one.epoch,
                     reason=failed_starts.HOST_STOPPED,

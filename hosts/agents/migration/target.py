@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
@@ -27,28 +28,23 @@ FORGET: Final = "agent.forget"
 CALL_TIMEOUT_S: Final = 5.0
 
 
+@dataclass(eq=False, repr=False)
 class MigrationTarget:
     """Receives moving agents. `cover(token, until)` waits until this host has the agent's
     writes.
     """
 
-    def __init__(
-        self,
-        context: AgentContext,
-        *,
-        lease: HostLease,
-        classes: Classes,
-        activations: Activations,
-        cover: Callable[[bytes, float], Awaitable[None]],
-    ) -> None:
-        self._context = context
-        self._lease = lease
-        self._classes = classes
-        self._activations = activations
-        self._wait_covered = cover
-        self._tasks = TaskSet(context.group.own_loop, "move")
+    context: AgentContext
+    _: KW_ONLY
+    lease: HostLease
+    classes: Classes
+    activations: Activations
+    cover: Callable[[bytes, float], Awaitable[None]]
+
+    def __post_init__(self) -> None:
+        self._tasks = TaskSet(self.context.group.own_loop, "move")
         self.received = 0
-        requests = context.group.requests
+        requests = self.context.group.requests
         requests.handle(PREPARE, self._on_prepare)
         requests.handle(COVER, self._on_cover)
         requests.handle(FORGET, self._on_forget)
@@ -62,8 +58,8 @@ class MigrationTarget:
 
     async def _cover(self, token: bytes) -> bool:
         if token:
-            until = self._context.group.clock.monotonic() + CALL_TIMEOUT_S
-            await self._wait_covered(token, until)
+            until = self.context.group.clock.monotonic() + CALL_TIMEOUT_S
+            await self.cover(token, until)
         return True
 
     def _on_prepare(self, peer: str, args: list[Any], reply: Reply) -> None:
@@ -72,25 +68,25 @@ class MigrationTarget:
 
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
         epoch, data, local, token = checkpoint
-        self._classes.find(kind)
-        if self._lease.draining:
-            raise Refused(f"host {self._context.host_id!r} is being drained")
-        if not self._lease.valid():
-            raise NotCommitted(f"host {self._context.host_id!r} cannot run agents now")
+        self.classes.find(kind)
+        if self.lease.draining:
+            raise Refused(f"host {self.context.host_id!r} is being drained")
+        if not self.lease.valid():
+            raise NotCommitted(f"host {self.context.host_id!r} cannot run agents now")
         await self._cover(bytes(token))
         if epoch is True:  # earlier releases do not send the epoch
-            await self._context.group.read_point("linearizable", CALL_TIMEOUT_S)
-            record = self._context.group.machine.agent(name)
+            await self.context.group.read_point("linearizable", CALL_TIMEOUT_S)
+            record = self.context.group.machine.agent(name)
             epoch = record.epoch if record else 0
         if epoch:
             value = (codec.decode_value(data), codec.decode_value(local))
-            self._activations.prepare(name, life, int(epoch), value)
+            self.activations.prepare(name, life, int(epoch), value)
         self.received += 1
         return True
 
     def _on_forget(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life = args
-        self._activations.forget(str(name), int(life))
+        self.activations.forget(str(name), int(life))
         reply(True)
 
     def stop(self) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from quorate.core.clock import NO_TIMER
@@ -42,26 +43,21 @@ MoveAgent = Callable[[str, str], Awaitable[Any]]
 """Moves an agent (name) to a host; raises `QuorateError`."""
 
 
+@dataclass(eq=False, repr=False)
 class Balancer:
     """Schedules and executes rebalancing moves. `is_quiet()` tells whether every agent is
     placed.
     """
 
-    def __init__(
-        self,
-        group: Group,
-        candidates: Candidates,
-        loop: asyncio.AbstractEventLoop,
-        *,
-        move: MoveAgent,
-        is_quiet: Callable[[], bool],
-    ) -> None:
-        self._group = group
-        self._candidates = candidates
-        self._loop = loop
-        self._move = move
-        self._is_quiet = is_quiet
-        self._now = group.clock.monotonic
+    group: Group
+    candidates: Candidates
+    loop: asyncio.AbstractEventLoop
+    _: KW_ONLY
+    move: MoveAgent
+    is_quiet: Callable[[], bool]
+
+    def __post_init__(self) -> None:
+        self._now = self.group.clock.monotonic
         self._timer = NO_TIMER
         self._task: asyncio.Task[None] | None = None
         self._hosts: frozenset[tuple[str, int, bool]] = frozenset()
@@ -90,7 +86,7 @@ class Balancer:
             self._plan()
             self.step_if_due()
 
-        self._timer = self._group.scheduler.call_later(EVERY_S, on_time)
+        self._timer = self.group.scheduler.call_later(EVERY_S, on_time)
 
     def stop(self) -> None:
         self._timer.cancel()
@@ -107,9 +103,9 @@ class Balancer:
     def calm(self) -> bool:
         """Whether this host leads, and has seen the same hosts for long enough."""
         hosts = frozenset(
-            (view.id, view.lease, view.draining) for view in self._candidates.pool().views
+            (view.id, view.lease, view.draining) for view in self.candidates.pool().views
         )
-        if not self._group.leads or not self._is_quiet():
+        if not self.group.leads or not self.is_quiet():
             self._calm_since = None
             return False
         now = self._now()
@@ -124,12 +120,12 @@ class Balancer:
             return
         moves = self.step()
         if moves:
-            self._task = self._loop.create_task(self._go(moves), name="balancer")
+            self._task = self.loop.create_task(self._go(moves), name="balancer")
 
     def step(self) -> list[Move]:
         """Return the moves to make now."""
         self._counts["looks"] += 1
-        pool, counts = self._candidates.snapshot()
+        pool, counts = self.candidates.snapshot()
         now = self._now()
         for kept in (self._cooling, self._left_alone):
             for name in [name for name, until in kept.items() if until <= now]:
@@ -142,7 +138,7 @@ class Balancer:
             movable,
             moves_max=MOVES_MAX,
             former=self._levelled,
-            where=self._candidates.where,
+            where=self.candidates.where,
             cooling=tuple(self._cooling),
         )
         self._levelled = levelled(pool, counts, self._levelled)
@@ -168,7 +164,7 @@ class Balancer:
         return found
 
     def _sample(self, lease: int) -> list[Any]:
-        machine = self._group.machine
+        machine = self.group.machine
         after = self._after.get(lease, "")
         page = machine.agents_on(lease, after=after, limit=SAMPLE_AGENTS)
         if len(page) < SAMPLE_AGENTS and after:
@@ -192,13 +188,13 @@ class Balancer:
     async def _one(self, move: Move) -> None:
         what = f"the rebalancing of agent {move.name!r}"
         try:
-            await self._move(move.name, move.target)
+            await self.move(move.name, move.target)
         except QuorateError as error:
-            self._group.error_log.ended(what, error)
+            self.group.error_log.ended(what, error)
             self._counts["failed"] += 1
             self._left_alone[move.name] = self._now() + LEFT_ALONE_S
         else:
-            self._group.error_log.succeeded(what)
+            self.group.error_log.succeeded(what)
             self._counts["moved"] += 1
             self._why[move.why] = self._why.get(move.why, 0) + 1
 

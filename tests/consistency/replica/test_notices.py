@@ -64,7 +64,7 @@ def test_the_count_finds_notices_without_a_limit(monkeypatch: pytest.MonkeyPatch
     send = outgoing.UpdateSender._send_notices
 
     def unlimited(self: Any, *arguments: Any) -> bool:
-        self._notices = self._config.notices_burst
+        self._notices = self.config.notices_burst
         return send(self, *arguments)
 
     monkeypatch.setattr(outgoing.UpdateSender, "_send_notices", unlimited)

@@ -277,7 +277,7 @@ async def test_a_lost_opening_leaves_no_later_batch_without_a_session() -> None:
 
 async def test_a_full_disk_of_this_host_is_named_at_once() -> None:
     bench = Bench(leader=None)
-    bench.submitter._storage_full = lambda: True
+    bench.submitter.storage_full = lambda: True
     started = bench.loop.time()
     with pytest.raises(StorageFull) as caught:
         await bench.put("x", timeout_s=30)

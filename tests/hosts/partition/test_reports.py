@@ -245,7 +245,7 @@ async def test_events_are_followed_and_can_be_taken_up_again(world: PartitionedH
 
 
 def test_reports_and_what_they_show_are_bounded() -> None:
-    report = Reconciliation(1, "a", ("c",), apart_s=1, healed_at=0, now=0, keys_max=3)
+    report = Reconciliation(1, "a", ("c",), apart_s=1, healed_at=0, began_at=0, keys_max=3)
     for number in range(10):
         report.on_diverged(Diverged("s", f"k{number}", "lww", "concurrent", None, ()))
     body = report.to_json(1.0)
@@ -253,7 +253,7 @@ def test_reports_and_what_they_show_are_bounded() -> None:
 
 
 def test_meeting_twice_keeps_everything_that_lost() -> None:
-    report = Reconciliation(1, "a", ("c",), apart_s=1, healed_at=0, now=0, keys_max=3)
+    report = Reconciliation(1, "a", ("c",), apart_s=1, healed_at=0, began_at=0, keys_max=3)
     one, two, three = (Version("x", actor, 1, 0, actor) for actor in (1, 2, 3))
     report.on_diverged(Diverged("s", "k", "lww", "concurrent", one, (two,)))
     report.on_diverged(Diverged("s", "k", "lww", "concurrent", three, (one,)))

@@ -121,7 +121,7 @@ async def test_an_agent_that_could_not_move_is_skipped_for_a_while(
 
     for site in harness.sites.values():
         balancer: Any = site.placement.balancer
-        balancer._move = count
+        balancer.move = count
     await harness.sites["a"].tell(draining=True)
     await harness.pass_time(CALM_S + LEFT_ALONE_S - 2)
     placed_on_a = harness.numbers()["a"]
