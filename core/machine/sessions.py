@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final
 
@@ -34,30 +35,19 @@ from quorate.core.machine.store import SESSIONS, Store
 _HEADER: Final = Struct(">QQQ")
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Session:
     """One client session. `results` maps sequences to results, in the order of application."""
 
-    __slots__ = (
-        "ack_low",
-        "carried",
-        "carried_bytes",
-        "dirty",
-        "id",
-        "last_used",
-        "opened_index",
-        "results",
-    )
-
-    def __init__(self, id_: int, opened_index: int, last_used: int, ack_low: int) -> None:
-        self.id = id_
-        self.opened_index = opened_index
-        self.last_used = last_used
-        self.ack_low = ack_low
-        self.results: dict[int, Result] = {}
-        self.carried: dict[int, int] = {}
-        """The size of each result that carries values, by sequence."""
-        self.carried_bytes = 0
-        self.dirty = True
+    id: int
+    opened_index: int
+    last_used: int
+    ack_low: int
+    results: dict[int, Result] = field(default_factory=dict[int, Result])
+    carried: dict[int, int] = field(default_factory=dict[int, int])
+    """The size of each result that carries values, by sequence."""
+    carried_bytes: int = 0
+    dirty: bool = True
 
     def acknowledge(self, ack_low: int) -> None:
         """Discard the results below `ack_low`, in constant time per discarded result."""

@@ -8,6 +8,7 @@ are long while other work waits.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -45,42 +46,31 @@ QUIET_CHECKS: Final = 10
 FINDINGS: Final = ("high_memory", "high_cpu", "unresponsive", "corrupted_state")
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _MonitoredAgent:
     """The monitoring state of an agent that was recently busy, or that requests checks."""
 
-    __slots__ = (
-        "at",
-        "backed_up_at",
-        "backed_up_commits",
-        "busy_s",
-        "checked_at",
-        "checked_turns",
-        "checking",
-        "corrupt",
-        "quiet",
-        "suspect",
-        "track",
-        "used_s",
-        "weighed_at",
-        "weight_bytes",
-    )
+    at: float
+    busy_s: float
+    checked_at: float
+    backed_up_at: float
+    checked_turns: int
+    track: HealthHistory = field(default_factory=HealthHistory)
+    used_s: float = 0.0
+    quiet: int = 0
+    """The number of consecutive samples in which it was idle."""
+    weighed_at: float = float("-inf")
+    weight_bytes: int = 0
+    backed_up_commits: int = 0
+    checking: bool = False
+    suspect: bool = False
+    """Whether a read found unreadable data, so that the state must be checked."""
+    corrupt: str = ""
 
-    def __init__(self, now: float, activation: Activation) -> None:
-        self.track = HealthHistory()
-        self.at = now
-        self.busy_s = _busy_s(activation, now)
-        self.used_s = 0.0
-        self.quiet = 0
-        """The number of consecutive samples in which it was idle."""
-        self.weighed_at = float("-inf")
-        self.weight_bytes = 0
-        self.checked_at = self.backed_up_at = now
-        self.checked_turns = activation.turns
-        self.backed_up_commits = 0
-        self.checking = False
-        self.suspect = False
-        """Whether a read found unreadable data, so that the state must be checked."""
-        self.corrupt = ""
+    @classmethod
+    def first_seen(cls, now: float, activation: Activation) -> _MonitoredAgent:
+        busy_s = _busy_s(activation, now)
+        return cls(now, busy_s, checked_at=now, backed_up_at=now, checked_turns=activation.turns)
 
 
 class HealthMonitor:
@@ -138,7 +128,7 @@ class HealthMonitor:
         if seen is None:
             if idle and cls.memory_mb is None and not _is_checked(activation):
                 return
-            seen = self._seen[activation] = _MonitoredAgent(now, activation)
+            seen = self._seen[activation] = _MonitoredAgent.first_seen(now, activation)
             return
         if now <= seen.at:
             return
@@ -216,7 +206,7 @@ class HealthMonitor:
         if isinstance(error, Corrupt) and not activation.anonymous:
             seen = self._seen.get(activation)
             if seen is None:
-                seen = self._seen[activation] = _MonitoredAgent(self._now(), activation)
+                seen = self._seen[activation] = _MonitoredAgent.first_seen(self._now(), activation)
             seen.suspect = True
 
     def _check_later(self, activation: Activation, seen: _MonitoredAgent, now: float) -> None:

@@ -15,6 +15,7 @@ counts, since it may be why the sample was late.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
 Finding = Literal["high_memory", "high_cpu", "unresponsive", "corrupted_state"]
@@ -76,32 +77,20 @@ class RemedyAction(NamedTuple):
     """The new minimum pause between turns."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class HealthHistory:
     """The history of one agent's samples."""
 
-    __slots__ = (
-        "cleaned_at",
-        "cleanups",
-        "cpu_fine",
-        "cpu_high",
-        "memory_high",
-        "overdue",
-        "stuck",
-        "throttle_s",
-        "turns",
-    )
-
-    def __init__(self) -> None:
-        self.memory_high = False
-        self.cleaned_at = 0.0
-        self.cleanups = 0
-        self.cpu_high = 0
-        """The number of consecutive samples with high CPU use."""
-        self.cpu_fine = 0
-        self.throttle_s = 0.0
-        self.turns = -1
-        self.stuck = 0
-        self.overdue = 0
+    memory_high: bool = False
+    cleaned_at: float = 0.0
+    cleanups: int = 0
+    cpu_high: int = 0
+    """The number of consecutive samples with high CPU use."""
+    cpu_fine: int = 0
+    throttle_s: float = 0.0
+    turns: int = -1
+    stuck: int = 0
+    overdue: int = 0
 
     @property
     def findings(self) -> list[Finding]:

@@ -5,6 +5,7 @@ Recovery and commits update these values. Only `fetch_current` waits.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from quorate.consistency.replica.local_writes import Update
@@ -54,81 +55,46 @@ class DeletedValue(NamedTuple):
     """A local update that follows its delete."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Progress:
     """The commit and replication progress of one activation's state."""
 
-    __slots__ = (
-        "_turn_key",
-        "bindings",
-        "brought",
-        "closed_redo",
-        "core",
-        "deleted",
-        "fetch",
-        "former",
-        "found",
-        "holder",
-        "is_closed",
-        "is_writing",
-        "keys",
-        "last",
-        "mark",
-        "owner",
-        "plane",
-        "redo",
-        "redo_due",
-        "redo_seqs",
-        "seen",
-        "unknown",
-        "usage",
-    )
-
-    def __init__(
-        self,
-        holder: ActivationProtocol,
-        keys: Keys,
-        core: Keyspace,
-        bindings: Bindings,
-        fetch: Fetch,
-        *,
-        bytes_max: int,
-    ) -> None:
-        self.holder = holder
-        self.keys = keys
-        self.core = core
-        self.plane: StoreContext = core.plane
-        self.bindings = bindings
-        self.fetch = fetch
-        self.usage = Usage(bytes_max)
-        self.mark: TurnMark = NO_TURN
-        """The last turn whose local updates are in this host's replica."""
-        self.found: TurnMark = NO_TURN
-        """What `mark` was when the activation began."""
-        self.last = (0, 0)
-        """The dot of the agent's last local update."""
-        self.seen = Past({})
-        """The other updates that it has seen, and the index of its last strong commit."""
-        self.former: list[str] = []
-        """The markers of earlier epochs, which the first turn of this epoch deletes."""
-        self._turn_key = (0, "")
-        self.is_writing = False
-        """Whether its updates are being applied to the replica right now."""
-        self.unknown = False
-        """Whether a strong commit has an unknown outcome: it may have happened, or may still."""
-        self.redo_due = False
-        """The local part of a turn that was committed is not in the replica yet."""
-        self.redo: list[Redo] = []
-        """The entries of the last redo record."""
-        self.closed_redo = ClosedRedo()
-        self.redo_seqs: dict[tuple[int, int], int] = {}
-        """(epoch, number) of a turn -> this host's update that contained its local part."""
-        self.brought: set[str] = set()
-        """The keys that this host does not own, and has fetched from their owners."""
-        self.owner = ""
-        """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
-        self.deleted: dict[str, DeletedValue] = {}
-        """The strong values that weaker deletes have hidden, and that are not freed yet."""
-        self.is_closed = False
+    holder: ActivationProtocol
+    keys: Keys
+    core: Keyspace
+    plane: StoreContext
+    bindings: Bindings
+    fetch: Fetch
+    usage: Usage
+    mark: TurnMark = NO_TURN
+    """The last turn whose local updates are in this host's replica."""
+    found: TurnMark = NO_TURN
+    """What `mark` was when the activation began."""
+    last: tuple[int, int] = (0, 0)
+    """The dot of the agent's last local update."""
+    seen: Past = field(default_factory=lambda: Past({}))
+    """The other updates that it has seen, and the index of its last strong commit."""
+    former: list[str] = field(default_factory=list[str])
+    """The markers of earlier epochs, which the first turn of this epoch deletes."""
+    _turn_key: tuple[int, str] = (0, "")
+    is_writing: bool = False
+    """Whether its updates are being applied to the replica right now."""
+    unknown: bool = False
+    """Whether a strong commit has an unknown outcome: it may have happened, or may still."""
+    redo_due: bool = False
+    """The local part of a turn that was committed is not in the replica yet."""
+    redo: list[Redo] = field(default_factory=list[Redo])
+    """The entries of the last redo record."""
+    closed_redo: ClosedRedo = field(default_factory=ClosedRedo)
+    redo_seqs: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
+    """(epoch, number) of a turn -> this host's update that contained its local part."""
+    brought: set[str] = field(default_factory=set[str])
+    """The keys that this host does not own, and has fetched from their owners."""
+    owner: str = ""
+    """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
+    deleted: dict[str, DeletedValue] = field(default_factory=dict[str, DeletedValue])
+    """The strong values that weaker deletes have hidden, and that are not freed yet."""
+    is_closed: bool = False
 
     @property
     def in_doubt(self) -> bool:

@@ -9,7 +9,7 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.cleanup import Cleanup, StateSweeper
-from quorate.hosts.agents.state.keys import STORE, Keys, scope_of
+from quorate.hosts.agents.state.keys import STORE, Keys, Usage, scope_of
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.reports import RecoveryReport
@@ -61,9 +61,10 @@ class AgentStates:
             holder,
             keys,
             parts.core,
+            parts.core.plane,
             self._bindings,
             shared.request_handler.forward.fetch,
-            bytes_max=bytes_max,
+            Usage(bytes_max),
         )
         settling = CommitResolver(progress)
         was_here = self._left.get(keys.scope) == holder.epoch
