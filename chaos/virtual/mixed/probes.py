@@ -9,6 +9,7 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual.world import World
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.tombstone_collector import Collector
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.missing_shards import AbsentMembers
 from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.store.rpc import StoreRpc
@@ -74,7 +75,7 @@ def probes(world: World) -> tuple[Change, ...]:
         (Collector, "_collect", counted_collect),
         (StoreRpc, "write", counted_write),
         counted(Rebalancer, "on_ring", "ring change", is_new),
-        counted(Rebalancer, "heard_report", "digest repair", repaired),
+        counted(RingContext, "on_report", "digest repair", repaired),
         counted(Rebalancer, "sync_needed", "store log limit reached", always),
         counted(StoreReplica, "forget", "partition dropped by a non-owner", always),
         counted(AbsentMembers, "add", "all owners of a partition unreachable", has_orphans),
