@@ -4,9 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Collection, Iterable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
+
+
+async def cancel_and_wait(tasks: Collection[asyncio.Future[Any]]) -> list[Any]:
+    """Cancel the tasks, and return the result or error of each. For user code, see `end_tasks`."""
+    for task in tasks:
+        task.cancel()
+    return await asyncio.gather(*tasks, return_exceptions=True)
+
 
 # --------------------------------------------------------------------------------------------------
 # Stops tasks that run user code, which may ignore cancellation.

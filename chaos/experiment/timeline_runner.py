@@ -23,6 +23,7 @@ from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults.partitions import around, between
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.report import units
+from quorate.core.tasks import cancel_and_wait
 
 LEADER_S = 5.0
 """How long an action waits for an election, if it needs to know the leader."""
@@ -106,9 +107,7 @@ class Timeline:
             await asyncio.gather(*tasks)
         finally:
             self.ended_s = self._stage.now()
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_and_wait(tasks)
         await _together(map(self._end, list(self._active)))
 
     async def _until(self, at_s: float) -> None:

@@ -28,7 +28,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
-from quorate.core.tasks import shield
+from quorate.core.tasks import cancel_and_wait, shield
 
 FLIGHT_ID_BYTES = 12
 RELEASE_TIMEOUT_S = 2.0
@@ -168,9 +168,7 @@ class CacheCommands:
         self._closed = True
         tasks: list[asyncio.Task[Any]] = [*self._releasing]
         tasks += [self._granting] if self._granting is not None else []
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(tasks)
         lease, self._lease = self._lease, None
         hangs = bool(self.live) and lease is not None and not lease.lost
         if give_up and hangs and lease is not None and not self._group.stopped:

@@ -25,6 +25,7 @@ from quorate.consistency.cache.records import (
 from quorate.core.errors import Compacted, QuorateError, Stopped
 from quorate.core.group.group import Group
 from quorate.core.group.watch import Event, Watch
+from quorate.core.tasks import cancel_and_wait
 
 LOAD_PAGE_RECORDS = 64
 SWEEP_BATCH_ENTRIES = 64
@@ -229,8 +230,6 @@ class CacheWatcher:
     async def close(self) -> None:
         """Stop watching. Waiting callers get `Stopped`."""
         tasks, self._tasks = self._tasks, []
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(tasks)
         if self._ended is None:
             self._end(Stopped("the cache is closed"))

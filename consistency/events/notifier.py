@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.consistency.events.port import LogPort
+from quorate.core.tasks import cancel_and_wait
 
 POLL_S = 0.25
 """A host is not told of changes to keys that it does not own, so it asks this often."""
@@ -57,6 +58,4 @@ class Notifier:
             if not done:
                 self._event.set()
         finally:
-            for one in both:
-                one.cancel()
-            await asyncio.gather(*both, return_exceptions=True)
+            await cancel_and_wait(both)

@@ -29,6 +29,7 @@ from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
 from quorate.core.prefix_index import PrefixIndex
+from quorate.core.tasks import cancel_and_wait
 
 VOLATILE_TURN_UPDATES = 64
 
@@ -226,10 +227,7 @@ class StoreContext(ReplicaHooks):
     async def stop(self) -> None:
         """Fail all waiting calls and cancel the background tasks. Idempotent."""
         self.end(Stopped("the host is stopping"))
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(self._tasks)
 
     def stop_accepting(self) -> None:
         """Reject new calls, but let waiting calls continue."""

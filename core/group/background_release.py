@@ -14,6 +14,7 @@ from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine.commands import Command
+from quorate.core.tasks import cancel_and_wait
 
 TRY_S = 2.0
 PAUSE_S = 0.5
@@ -54,9 +55,7 @@ class BackgroundReleases:
         """Give the pending cleanups the time of one attempt, then cancel them."""
         if self._tasks:
             _, late = await asyncio.wait(self._tasks, timeout=TRY_S)
-            for task in late:
-                task.cancel()
-            await asyncio.gather(*late, return_exceptions=True)
+            await cancel_and_wait(late)
 
     @property
     def waiting(self) -> int:

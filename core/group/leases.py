@@ -28,7 +28,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker, Retry
-from quorate.core.tasks import shield
+from quorate.core.tasks import cancel_and_wait, shield
 
 THING: Final = "lease"
 """The scope of a grant's request ID."""
@@ -439,9 +439,7 @@ class Leases:
         self._stopped = True
         all_tasks: list[asyncio.Task[Any] | None] = [self._stream, self._granting, *self._asking]
         tasks = [task for task in all_tasks if task is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(tasks)
         self.lose_all("the host stopped")
         await self.undoing.stop()
 

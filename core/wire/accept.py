@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import ConfigError
 from quorate.core.forks import keep_from_children
+from quorate.core.tasks import cancel_and_wait
 from quorate.core.wire import address as addresses
 from quorate.core.wire.frames import (
     FROM_DIALLER,
@@ -362,6 +363,4 @@ class Listener:
         self._retry.cancel()
         self._shared.loop.remove_reader(self._sock.fileno())
         self._sock.close()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(self._tasks)

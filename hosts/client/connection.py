@@ -36,6 +36,7 @@ from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
+from quorate.core.tasks import cancel_and_wait
 from quorate.hosts.client import frames
 from quorate.hosts.client.backlog import SendBacklog, work_of
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
@@ -284,7 +285,7 @@ class ClusterLink:
                 task.cancel()
             await self._leave(present, carrying)
             return present.successor
-        ends = await _cancelled([*carrying, *watching])
+        ends = await cancel_and_wait([*carrying, *watching])
         unable = "it reaches no majority, or cannot keep up with it"
         why = next((end for end in ends if isinstance(end, Exception)), unable)
         self.connection, self.last_error = None, f"host {present.host_id!r} was lost: {why}"
@@ -327,7 +328,7 @@ class ClusterLink:
             lasting = self._while_it_answers(old) if old.successor else asyncio.sleep(grace_s)
             carrying = [*carrying, self.spawn(asyncio.wait(calls)), self.spawn(lasting)]
             await asyncio.wait(carrying, return_when=asyncio.FIRST_COMPLETED)
-        await _cancelled(carrying)
+        await cancel_and_wait(carrying)
         await self._hang_up(old, f"host {old.host_id!r} left before it answered")
 
     async def _while_it_answers(self, old: Connection) -> None:
@@ -441,7 +442,7 @@ class ClusterLink:
         self.closed, self.connection = True, None
         for exchange in list(self._open.values()):
             exchange.break_off("the client is closed", Stopped)
-        await _cancelled(list(self._tasks))
+        await cancel_and_wait(list(self._tasks))
         await self._dialler.close()
 
     def statistics(self) -> dict[str, Any]:
@@ -453,10 +454,3 @@ class ClusterLink:
             "connections_total": self._connections,
             "group_changes_total": self.group_changes,
         }
-
-
-async def _cancelled(tasks: list[asyncio.Task[Any]]) -> list[Any]:
-    """Cancel the tasks, and return the result or error of each."""
-    for task in tasks:
-        task.cancel()
-    return await asyncio.gather(*tasks, return_exceptions=True)

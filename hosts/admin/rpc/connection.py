@@ -26,6 +26,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
+from quorate.core.tasks import cancel_and_wait
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.admin.rpc.dispatch import dispatch_table
@@ -252,9 +253,7 @@ class CallHandler:
     async def close(self) -> None:
         """Cancel the open calls of a client that has disconnected."""
         tasks = [task for _, task in self._open.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(tasks)
 
 
 def other_addresses(host: Host) -> list[bytes]:

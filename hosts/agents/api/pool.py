@@ -19,6 +19,7 @@ from typing import Any, Final, Generic, Self, TypeVar, Unpack, cast
 from weakref import WeakValueDictionary
 
 from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
+from quorate.core.tasks import cancel_and_wait
 from quorate.hosts.agents.activation.attempts import RAISED_IN
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
@@ -244,6 +245,4 @@ class Pool(Blueprint, Agent, Generic[A]):
             while calls:
                 yield await calls.popleft()
         finally:
-            for left in calls:
-                left.cancel()
-            await asyncio.gather(*calls, return_exceptions=True)
+            await cancel_and_wait(calls)
