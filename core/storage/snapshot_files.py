@@ -48,12 +48,13 @@ from quorate.core.storage.worker import Post, Worker
 
 _HASH_CHUNK_BYTES = 4 << 20
 _EXPORTING = "exporting.tmp"
+RESERVE_BYTES = 64 << 20
 
 
 class SnapshotStore:
     """One host's snapshots in one folder. It implements `snapshots.Snapshots`.
 
-    `engine` returns the engine of the current state generation. `reserve_bytes` of disk are kept
+    `engine` returns the engine of the current state generation. `RESERVE_BYTES` of disk are kept
     free.
     """
 
@@ -64,12 +65,10 @@ class SnapshotStore:
         engine: Callable[[], Engine],
         generations: StateGenerations,
         post: Post,
-        reserve_bytes: int = 64 << 20,
     ) -> None:
         self._folder = Path(folder)
         self._engine = engine
         self._generations = generations
-        self._reserve_bytes = reserve_bytes
         self._worker = Worker(post, name="snapshots")
         self._complete: dict[str, Manifest] = {}
         self._partial: Manifest | None = None
@@ -313,12 +312,12 @@ class SnapshotStore:
             self._reading = None
 
     def _has_room(self, wanted_bytes: int) -> bool:
-        return free_bytes(self._folder) >= wanted_bytes + self._reserve_bytes
+        return free_bytes(self._folder) >= wanted_bytes + RESERVE_BYTES
 
     def _no_room(self, wanted_bytes: int) -> StorageFull:
         return StorageFull(
             f"a snapshot of {wanted_bytes} bytes does not fit into {self._folder} with "
-            f"{self._reserve_bytes} bytes to spare: free space on its file system"
+            f"{RESERVE_BYTES} bytes to spare: free space on its file system"
         )
 
     def statistics(self) -> dict[str, object]:

@@ -85,13 +85,12 @@ class Partition:
         clock: Clock,
         scheduler: Scheduler,
         make_future: Callable[[], asyncio.Future[None]],
-        settle_s: float = SETTLE_S,
     ) -> None:
         self._host = host_id
         self._read_links = read_links
         self._clock = clock
         self._scheduler = scheduler
-        self._view = PartitionView(host_id, settle_s=settle_s, wall=clock.wall())
+        self._view = PartitionView(host_id, settle_s=SETTLE_S, wall=clock.wall())
         self._events: deque[PartitionEvent] = deque(maxlen=EVENTS_KEPT)
         self._reports: deque[Reconciliation] = deque(maxlen=REPORTS_KEPT)
         self._changed = ChangedKeys(CHANGED_KEYS_MAX)

@@ -70,18 +70,9 @@ class Watchdog:
 
     _all: Final[dict[int, Watchdog]] = {}
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        now: Callable[[], float],
-        limit_s: float = LIMIT_S,
-        cpu: Callable[[], float] = time.process_time,
-    ) -> None:
-        """`cpu()`: seconds of processor time that this process has used."""
+    def __init__(self, loop: asyncio.AbstractEventLoop, now: Callable[[], float]) -> None:
         self._loop = loop
         self._now = now
-        self._cpu = cpu
-        self._limit_s = limit_s
         self._listeners: dict[Listener, None] = {}
         self.while_standing: dict[Callable[[float], object], None] = {}
         """Callbacks that get the stall's duration at every check of a stalled loop, on the
@@ -144,7 +135,7 @@ class Watchdog:
         seen, self._seen = self._seen, None
         starved, self._starved = self._starved, False
         self._asked_at = 0.0
-        if took_s < self._limit_s or starved:
+        if took_s < LIMIT_S or starved:
             return
         blocked = LoopStall(took_s, *(seen or ("", "", "")))
         self.blocked_total += 1
@@ -163,13 +154,13 @@ class Watchdog:
     # --- on the thread ----------------------------------------------------------------------------
 
     def _watch(self) -> None:
-        slept_at, used_s = self._now(), self._cpu()
+        slept_at, used_s = self._now(), time.process_time()
         shouted = False
         while not self._stop.acquire(timeout=ASK_S):
             woke_at = self._now()
             passed_s, before_s = woke_at - slept_at, used_s
-            slept_at, used_s = woke_at, self._cpu()
-            if passed_s > ASK_S + self._limit_s and used_s - before_s < STARVED_RATIO * passed_s:
+            slept_at, used_s = woke_at, time.process_time()
+            if passed_s > ASK_S + LIMIT_S and used_s - before_s < STARVED_RATIO * passed_s:
                 self.starved_total += 1
                 self._starved = True
             asked_at = self._asked_at
@@ -191,7 +182,7 @@ class Watchdog:
                 tell(woke_at - asked_at)
             if self._starved:
                 continue
-            if woke_at - asked_at >= self._limit_s and self._seen is None:
+            if woke_at - asked_at >= LIMIT_S and self._seen is None:
                 self._seen = self._sample_stack()
             if woke_at - asked_at >= SHOUT_S and not shouted:
                 shouted = True
