@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.admission import FULL_RETRY_AFTER_S, LineStatistics
@@ -113,116 +114,85 @@ class ActivationHost(Protocol):
         ...
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Activation:
     """One in-memory instance of an agent, created for a binding to this host."""
 
-    __slots__ = (
-        "_arrivals",
-        "_backlog",
-        "_may_act",
-        "_move_decided",
-        "_pace",
-        "_pump",
-        "_still",
-        "_stop_reason",
-        "_wake",
-        "agent",
-        "anonymous",
-        "at_gate",
-        "brought_up",
-        "busy_s",
-        "cls",
-        "commits",
-        "cpu_s",
-        "degraded",
-        "epoch",
-        "fence",
-        "finish_tag",
-        "heard",
-        "host",
-        "last_active",
-        "life",
-        "meter",
-        "name",
-        "paused",
-        "queue",
-        "queue_max",
-        "read_only",
-        "record",
-        "restored",
-        "shared_started",
-        "shared_turns",
-        "spec",
-        "start_counts",
-        "state",
-        "status",
-        "throttle_s",
-        "turn",
-        "turns",
+    host: ActivationHost
+    record: AgentRecord
+    cls: AgentClass
+    spec: Spec
+    status: Status = Status.STARTING
+    heard: dict[tuple[str, int], int] = field(default_factory=dict[tuple[str, int], int])
+    """(host, process incarnation) -> the number of the last message accepted from it."""
+    degraded: bool = False
+    """Whether the agent continues, by its partition policy, on a host without a majority."""
+    read_only: bool = False
+    """Whether the agent is degraded and may not write at any level."""
+    anonymous: bool = False
+    """Whether the agent is unnamed, and so needs no lease."""
+    restored: Any = None
+    """(value for `on_restore`, contents of `state.local`) until the first turn, or None."""
+    paused: bool = False
+    throttle_s: float = 0.0
+    """The minimum pause between turns. It is above 0 while the agent is throttled."""
+    start_counts: bool = False
+    """Whether a failure of this activation is the agent's fault, and not the cluster's."""
+    turn: Turn | None = None
+    """The exclusive turn that runs now."""
+    shared_turns: dict[Turn, asyncio.Task[None]] = field(
+        default_factory=dict[Turn, asyncio.Task[None]]
     )
+    turns: int = 0
+    shared_started: int = 0
+    commits: int = 0
+    """The number of turns that committed changes."""
+    busy_s: float = 0.0
+    """The total duration of its turns, including time spent waiting."""
+    meter: CpuMeter | None = None
+    """Measures the event loop time that its turns use, when that is needed."""
+    _move_decided: asyncio.Event | None = None
+    at_gate: int = 0
+    """How many of its tasks wait at the gate. They pass in order."""
+    finish_tag: float = 0.0
+    """The place of its latest task in the gate's queue, in cycles."""
+    cpu_s: float = 0.0
+    """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
+    _backlog: MailboxAdmission | None = None
+    _pump: asyncio.Task[None] | None = None
+    _wake: asyncio.Future[None] | None = None
+    _still: asyncio.Future[None] | None = None
+    _arrivals: list[Message] | None = None
+    _stop_reason: str | None = None
 
-    state: AgentState
+    name: str = field(init=False)
+    life: int = field(init=False)
+    epoch: int = field(init=False)
+    agent: AgentHooks = field(init=False)
+    fence: Fence = field(init=False)
+    queue: deque[Message] = field(init=False)
+    queue_max: int = field(init=False)
+    brought_up: asyncio.Future[None] = field(init=False)
+    """Resolves when the agent is ready for turns, or fails with the activation error."""
+    last_active: float = field(init=False)
+    state: AgentState = field(init=False)
     """Set during activation."""
+    _may_act: Callable[[], bool] = field(init=False)
+    _pace: TurnGate = field(init=False)
 
-    def __init__(
-        self, host: ActivationHost, record: AgentRecord, cls: AgentClass, spec: Spec
-    ) -> None:
-        self.host = host
-        self.record = record
-        self.name = record.name
-        self.life = record.life
-        self.epoch = record.epoch
-        self.cls = cls
-        self.spec = spec
-        self.status = Status.STARTING
-        self.agent: AgentHooks = cls.cls.__new__(cls.cls)
+    def __post_init__(self) -> None:
+        self.name = self.record.name
+        self.life = self.record.life
+        self.epoch = self.record.epoch
+        self.agent = self.cls.cls.__new__(self.cls.cls)
         self.agent._activation = self  # pyright: ignore[reportPrivateUsage]
         self.fence = Fence(self)
-        self.queue: deque[Message] = EMPTY
-        self.queue_max = cls.cls.mailbox_messages_max
-        self.heard: dict[tuple[str, int], int] = {}
-        """(host, process incarnation) -> the number of the last message accepted from it."""
-        self.degraded = False
-        """Whether the agent continues, by its partition policy, on a host without a majority."""
-        self.read_only = False
-        """Whether the agent is degraded and may not write at any level."""
-        self.anonymous = False
-        """Whether the agent is unnamed, and so needs no lease."""
-        self.restored: Any = None
-        """(value for `on_restore`, contents of `state.local`) until the first turn, or None."""
-        self.paused = False
-        self.throttle_s = 0.0
-        """The minimum pause between turns. It is above 0 while the agent is throttled."""
-        self.brought_up = host.context.loop.create_future()
-        """Resolves when the agent is ready for turns, or fails with the activation error."""
-        self.start_counts = False
-        """Whether a failure of this activation is the agent's fault, and not the cluster's."""
-        self.turn: Turn | None = None
-        """The exclusive turn that runs now."""
-        self.shared_turns: dict[Turn, asyncio.Task[None]] = {}
-        self.turns = self.shared_started = 0
-        self.commits = 0
-        """The number of turns that committed changes."""
-        self.busy_s = 0.0
-        """The total duration of its turns, including time spent waiting."""
-        self.meter: CpuMeter | None = None
-        """Measures the event loop time that its turns use, when that is needed."""
-        self.last_active = host.now()
-        self._may_act = host.may_act
-        self._move_decided: asyncio.Event | None = None
-        self._pace = host.pace
-        self.at_gate = 0
-        """How many of its tasks wait at the gate. They pass in order."""
-        self.finish_tag = 0.0
-        """The place of its latest task in the gate's queue, in cycles."""
-        self.cpu_s = 0.0
-        """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
-        self._backlog: MailboxAdmission | None = None
-        self._pump: asyncio.Task[None] | None = None
-        self._wake: asyncio.Future[None] | None = None
-        self._still: asyncio.Future[None] | None = None
-        self._arrivals: list[Message] | None = None
-        self._stop_reason: str | None = None
+        self.queue = EMPTY
+        self.queue_max = self.cls.cls.mailbox_messages_max
+        self.brought_up = self.host.context.loop.create_future()
+        self.last_active = self.host.now()
+        self._may_act = self.host.may_act
+        self._pace = self.host.pace
 
     # --- queries ----------------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from typing import Any, Final, Protocol
 
@@ -48,6 +49,7 @@ class GatedAgent(Protocol):
     cpu_s: float
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class TurnGate:
     """The gate for all turns of one host.
 
@@ -56,53 +58,37 @@ class TurnGate:
     After a turn: `if at > pace.until and pace.asked: pace.closed = True`.
     """
 
-    __slots__ = (
-        "_admission",
-        "_cpu_s",
-        "_cycle",
-        "_is_first",
-        "_load",
-        "_loop",
-        "_now",
-        "_round_at",
-        "_round_turns",
-        "_service",
-        "_tickets",
-        "_waiting",
-        "ask_at",
-        "asked",
-        "closed",
-        "started",
-        "statistics",
-        "until",
+    _loop: asyncio.AbstractEventLoop
+    _now: Callable[[], float]
+    _is_first: bool = False
+    """Whether no turn has been admitted in this round. Every round admits at least one."""
+    _tickets: int = 0
+    _waiting: list[tuple[float, int, asyncio.Future[None], GatedAgent]] = field(
+        default_factory=list[tuple[float, int, asyncio.Future[None], GatedAgent]]
     )
+    """A heap of waiting tasks, by finish tag and then in arrival order."""
+    _cycle: float = 0.0
+    """The virtual time of the fair queue."""
+    _cpu_s: float = 0.0
+    """The mean event loop time of recent turns."""
+    _load: tuple[int, float] | None = None
+    """How many agents wait, and their work in turns. It is counted once per round."""
+    _round_at: float = float("-inf")
+    _round_turns: float = 1.0
+    ask_at: float = float("-inf")
+    until: float = float("-inf")
+    asked: bool = False
+    """Whether a probe is waiting for the next loop iteration."""
+    closed: bool = False
+    statistics: LineStatistics = field(default_factory=LineStatistics)
+    _service: ServiceTime = field(default_factory=ServiceTime)
+    started: int = 0
+    """How many turns have begun in this round."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, now: Callable[[], float]) -> None:
-        self._loop = loop
-        self._now = now
-        self._is_first = False
-        """Whether no turn has been admitted in this round. Every round admits at least one."""
-        self._tickets = 0
-        self._waiting: list[tuple[float, int, asyncio.Future[None], GatedAgent]] = []
-        """A heap of waiting tasks, by finish tag and then in arrival order."""
-        self._cycle = 0.0
-        """The virtual time of the fair queue."""
-        self._cpu_s = 0.0
-        """The mean event loop time of recent turns."""
-        self._load: tuple[int, float] | None = None
-        """How many agents wait, and their work in turns. It is counted once per round."""
-        self._round_at = float("-inf")
-        self._round_turns = 1.0
-        self.ask_at = float("-inf")
-        self.until = float("-inf")
-        self.asked = False
-        """Whether a probe is waiting for the next loop iteration."""
-        self.closed = False
-        self.statistics = LineStatistics()
+    _admission: Admission = field(init=False)
+
+    def __post_init__(self) -> None:
         self._admission = Admission("the host of the agent", self.statistics)
-        self._service = ServiceTime()
-        self.started = 0
-        """How many turns have begun in this round."""
 
     def admit(self, agent: GatedAgent, message: Message) -> Overloaded | None:
         """Decide whether other agents' turns leave enough time for a message that arrives.
