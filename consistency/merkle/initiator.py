@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 from quorate.consistency.merkle import messages
@@ -95,41 +95,37 @@ class _Flight:
         self.timer = NO_TIMER
 
 
+@dataclass(eq=False, repr=False)
 class ExchangeInitiator:
     """Runs the steps of one exchange with one peer."""
 
-    def __init__(
-        self,
-        number: int,
-        peer: str,
-        whole: Round,
-        steps: Sequence[Step],
-        *,
-        config: ExchangeConfig,
-        clock: Clock,
-        scheduler: Scheduler,
-        pacer: Pacer,
-        send: Send,
-        finished: Callable[[ExchangeInitiator, Report], None],
-    ) -> None:
-        self.number, self.peer = number, peer
-        self._whole = whole
-        self._waiting = deque(steps)
-        self._config, self._clock, self._scheduler = config, clock, scheduler
-        self._pacer, self._send, self._finished = pacer, send, finished
+    number: int
+    peer: str
+    whole: Round
+    steps: Sequence[Step]
+    _: KW_ONLY
+    config: ExchangeConfig
+    clock: Clock
+    scheduler: Scheduler
+    pacer: Pacer
+    send: Send
+    finished: Callable[[ExchangeInitiator, Report], None]
+
+    def __post_init__(self) -> None:
+        self._waiting = deque(self.steps)
         self._flights: dict[int, _Flight] = {}
         self._using = 0
         self._requests = 0
         self._synced = False
         self._paced = NO_TIMER
         self._deadline = NO_TIMER
-        self._began_at = clock.monotonic()
+        self._began_at = self.clock.monotonic()
         self.ended = False
         self.rounds = self.bytes_sent = self.bytes_received = 0
 
     def begin(self) -> None:
-        self._deadline = self._scheduler.call_later(
-            self._config.round_s, lambda: self.end("the round took too long")
+        self._deadline = self.scheduler.call_later(
+            self.config.round_s, lambda: self.end("the round took too long")
         )
         self._pump()
 
@@ -142,21 +138,21 @@ class ExchangeInitiator:
             timer.cancel()
         self._flights.clear()
         self._waiting.clear()
-        self._finished(self, self._report(why))
+        self.finished(self, self._report(why))
 
     # --- requests ---------------------------------------------------------------------------------
 
     def _pump(self) -> None:
         while not self.ended and self._waiting:
-            if len(self._flights) + self._using >= self._config.window_requests:
+            if len(self._flights) + self._using >= self.config.window_requests:
                 return
-            wait_s = self._pacer.wait_s()
+            wait_s = self.pacer.wait_s()
             if wait_s > 0:
                 if self._paced is NO_TIMER:
-                    self._paced = self._scheduler.call_later(wait_s, self._on_paced)
+                    self._paced = self.scheduler.call_later(wait_s, self._on_paced)
                 return
             step = self._waiting.popleft()
-            body, rest = step.request(self._whole)
+            body, rest = step.request(self.whole)
             if rest is not None:
                 self._waiting.appendleft(rest)
             if body is not None:
@@ -190,22 +186,22 @@ class ExchangeInitiator:
             if number in self._flights:
                 self._launch(number, flight)
 
-        self._whole.data.barrier(durable)
+        self.whole.data.barrier(durable)
 
     def _launch(self, number: int, flight: _Flight) -> None:
         """Send the request, the first time or again."""
-        if flight.tries >= self._config.tries_max:
+        if flight.tries >= self.config.tries_max:
             self.end("the peer does not answer")
             return
         flight.tries += 1
         size = messages.size_of(flight.message)
-        wait_s = self._config.request_timeout_s
-        if self._send(self.peer, flight.message, True):
+        wait_s = self.config.request_timeout_s
+        if self.send(self.peer, flight.message, True):
             self.bytes_sent += size
-            self._pacer.spend(size)
+            self.pacer.spend(size)
         else:
-            wait_s = self._config.busy_s * flight.tries
-        flight.timer = self._scheduler.call_later(wait_s, lambda: self._launch(number, flight))
+            wait_s = self.config.busy_s * flight.tries
+        flight.timer = self.scheduler.call_later(wait_s, lambda: self._launch(number, flight))
 
     # --- responses --------------------------------------------------------------------------------
 
@@ -225,17 +221,17 @@ class ExchangeInitiator:
     def _use(self, number: int, flight: _Flight, answer: Message) -> None:
         size = messages.size_of(answer)
         self.bytes_received += size
-        self._pacer.spend(size)
+        self.pacer.spend(size)
         if answer.get("busy") is True:
             flight.tries = 0
-            flight.timer = self._scheduler.call_later(
-                self._config.busy_s, lambda: self._launch(number, flight)
+            flight.timer = self.scheduler.call_later(
+                self.config.busy_s, lambda: self._launch(number, flight)
             )
             return
         del self._flights[number]
         self.rounds += 1
         self._using += 1
-        flight.step.on_answer(self._whole, answer, self._then, self.end)
+        flight.step.on_answer(self.whole, answer, self._then, self.end)
 
     def _then(self, steps: list[Step]) -> None:
         self._using -= 1
@@ -244,7 +240,7 @@ class ExchangeInitiator:
             self._pump()
 
     def _report(self, why: str) -> Report:
-        whole = self._whole
+        whole = self.whole
         if not why and whole.keys_too_large:
             why = f"{whole.keys_too_large} states are too long for a peer of an older version"
         return Report(
@@ -263,5 +259,5 @@ class ExchangeInitiator:
             buckets_differing=whole.buckets_differing,
             bytes_sent=self.bytes_sent,
             bytes_received=self.bytes_received,
-            took_s=self._clock.monotonic() - self._began_at,
+            took_s=self.clock.monotonic() - self._began_at,
         )

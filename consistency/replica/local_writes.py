@@ -6,6 +6,7 @@ Sequence numbers are assigned in order and never reused. An update that raises c
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
@@ -84,22 +85,17 @@ def register_over(state: CrdtState) -> RegisterState:
     return register
 
 
+@dataclass(eq=False, repr=False)
 class Writer:
     """Makes the local updates of one replica."""
 
-    def __init__(
-        self,
-        key_states: KeyStates,
-        merger: StateMerger,
-        log: RedoLog,
-        hlc: HybridClock,
-        config: ReplicaConfig,
-    ) -> None:
-        self._key_states = key_states
-        self._merger = merger
-        self._log = log
-        self._hlc = hlc
-        self._config = config
+    key_states: KeyStates
+    merger: StateMerger
+    log: RedoLog
+    hlc: HybridClock
+    config: ReplicaConfig
+
+    def __post_init__(self) -> None:
         self.actor = 0
         self.head = 0
         """The last assigned sequence number."""
@@ -140,10 +136,10 @@ class Writer:
             raise self.clock_error
         if self.leaving is not None:
             raise self.leaving
-        if self._log.full:
+        if self.log.full:
             raise StorageFull("this host's disk is full; nothing was written")
         # Updates that were admitted together must not be refused halfway.
-        if self.unsynced_bytes > self._config.unsynced_bytes_max and not self._together:
+        if self.unsynced_bytes > self.config.unsynced_bytes_max and not self._together:
             raise self._disk_is_behind()
         if size_bytes > VALUE_BYTES_MAX:
             raise LimitExceeded(
@@ -174,13 +170,13 @@ class Writer:
         held = self._store(store)
         state = held.states.get(key) or held.load(key)
         if state is None:
-            if held.definition.resolver != "lww" and not self._merger.holds(held, key):
+            if held.definition.resolver != "lww" and not self.merger.holds(held, key):
                 raise StaleReplica(
                     f"store {store!r}, key {key!r}: this host does not hold the key, so a write "
                     "here could silently overwrite its own earlier values: retry when an owner "
                     "is reachable; nothing was written"
                 )
-            state = self._merger.new_register(held, key)
+            state = self.merger.new_register(held, key)
         elif not isinstance(state, RegisterState):
             if not self.is_hidden(store, key):
                 raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a register")
@@ -188,14 +184,14 @@ class Writer:
         for entry in state.entries:
             if entry.stamp > floor:
                 floor = entry.stamp
-        stamp = stamp or self._hlc.now(floor)
+        stamp = stamp or self.hlc.now(floor)
         actor, seq = self.actor, self.head + 1
         self.head = seq
         context = {**state.context, actor: seq}
         state.entries = [new_entry((actor, seq, stamp, value, deps))]
         state.context = context
-        group = self._log.group
-        self._merger.changed(held, key, state, group)
+        group = self.log.group
+        self.merger.changed(held, key, state, group)
         self._earlier(store, key, 0)
         self._add([store, key, 0, seq, stamp, context, value, deps, None], size_bytes)
         return _new_update((store, key, seq, stamp, group))
@@ -216,27 +212,27 @@ class Writer:
         held = self._store(store)
         state = held.states.get(key) or held.load(key)
         if state is None:
-            state = self._merger.new_crdt(kind)
+            state = self.merger.new_crdt(kind)
         if isinstance(state, RegisterState) or state.kind != kind:
             raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
         if self.is_hidden(store, key) and op != "reset" and not state.is_dead:
             # Reads show a deleted key, so the operation must not bring the old content back.
             self.operate(store, key, kind, "reset", [], deps, floor)
         crdt = state.crdt
-        stamp = self._hlc.now(max(floor, state.stamp))
+        stamp = self.hlc.now(max(floor, state.stamp))
         seq, size_bytes = self.head + 1, crdt.delta_bytes
         delta: Delta | None = crdt.operate_briefly(op, args, self.actor, seq)
         if delta is None:
             seq = self.head + crdt.dots_needed(op, args)
             delta = crdt.operate(op, args, self.actor, seq, stamp)
-            size_bytes = size_bytes or alive_bytes(delta, self._config.unsynced_bytes_max)
-        is_long = size_bytes >= self._config.batch_bytes_max and not self._together
+            size_bytes = size_bytes or alive_bytes(delta, self.config.unsynced_bytes_max)
+        is_long = size_bytes >= self.config.batch_bytes_max and not self._together
         if is_long:
             self.close_batch()  # it is logged in parts, which need their own range of numbers
         self.head = seq
         state.took(stamp, deps)
-        group = self._log.group
-        self._merger.changed(held, key, state, group)
+        group = self.log.group
+        self.merger.changed(held, key, state, group)
         before = self._earlier(store, key, kind)
         if before is not None:
             delta = _both(before[batches.FIRST], delta)
@@ -267,7 +263,7 @@ class Writer:
         held = self._store(store)
         state = held.states.get(key) or held.load(key)
         if state is None:
-            state = self._merger.new_crdt(delta.kind)
+            state = self.merger.new_crdt(delta.kind)
         if isinstance(state, RegisterState) or state.kind != delta.kind:
             raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {delta.kind}")
         before = self._earlier(store, key, delta.kind)
@@ -276,19 +272,19 @@ class Writer:
             sent = _both(before[batches.FIRST], delta)
             deps = joined(before[batches.DEPS] or {}, deps or {}) or None
         state.crdt.merge(delta)
-        stamp = self._hlc.now(max(floor, state.stamp, stamp))
+        stamp = self.hlc.now(max(floor, state.stamp, stamp))
         seq = self.head = self.head + 1
         deps = {**(deps or {}), self.actor: seq}
         state.took(stamp, deps)
-        group = self._log.group
-        self._merger.changed(held, key, state, group)
+        group = self.log.group
+        self.merger.changed(held, key, state, group)
         self._add([store, key, delta.kind, seq, stamp, sent, None, deps, None], 64)
         return _new_update((store, key, seq, stamp, group))
 
     def admit(self, updates: int, size_bytes: int) -> None:
         """See `StoreReplica.admit`."""
         size_bytes += updates * UPDATE_OVERHEAD_BYTES
-        config = self._config
+        config = self.config
         self._check("", 0)
         if self.unsynced_bytes + size_bytes > config.unsynced_bytes_max:
             raise self._disk_is_behind()
@@ -308,7 +304,7 @@ class Writer:
         return self.put(store, key, None, deps, floor)
 
     def _store(self, store: str) -> StoreStates:
-        held = self._key_states.stores.get(store)
+        held = self.key_states.stores.get(store)
         if held is None:
             raise UsageError(f"store {store!r} was never defined on this host")
         return held
@@ -331,9 +327,9 @@ class Writer:
         self._batch_bytes += size_bytes
         self.unsynced_bytes += size_bytes
         self.written += 1
-        config = self._config
+        config = self.config
         if len(rows) == 1:
-            self._log.plan()
+            self.log.plan()
         if self._together:
             self._together -= 1
         if not self._together and (
@@ -348,7 +344,7 @@ class Writer:
             return
         rows = list(self._rows.values())
         self._rows.clear()
-        self._sizes.append((self._log.group, self._batch_bytes))
+        self._sizes.append((self.log.group, self._batch_bytes))
         self._batch_bytes = 0
         self._log_rows(rows, self.head)
 
@@ -356,9 +352,9 @@ class Writer:
         """Log a large update as several records of one atomic commit."""
         self.written += 1
         self.unsynced_bytes += size_bytes
-        self._sizes.append((self._log.group, size_bytes))
+        self._sizes.append((self.log.group, size_bytes))
         row[batches.FIRST] = _decoded(row[batches.FIRST])
-        for part in update_parts(row, self.actor, self._config.part_bytes):
+        for part in update_parts(row, self.actor, self.config.part_bytes):
             self._log_rows([part], part[batches.SEQ])
 
     def _log_rows(self, rows: list[batches.Update], upto: int) -> None:
@@ -369,13 +365,13 @@ class Writer:
             if row[batches.KIND] != 0 and type(row[batches.FIRST]) is not list:
                 row[batches.FIRST] = row[batches.FIRST].brief()
         batch = batches.Batch(self.actor, self.logged, upto, stamp_max, rows)
-        self._log.append_own(batches.encode_batch(batch), self.actor, self.logged, upto)
+        self.log.append_own(batches.encode_batch(batch), self.actor, self.logged, upto)
         self.logged = upto
 
     def log_empty_batch(self, actor: int, prev: int, upto: int) -> None:
         """Extend the log of a former actor from `prev` to `upto`, without any update."""
         body = batches.encode_batch(batches.Batch(actor, prev, upto, 0, []))
-        self._log.append_own(body, actor, prev, upto)
+        self.log.append_own(body, actor, prev, upto)
 
     def on_synced(self, group: int) -> None:
         """Stop counting the batches up to `group` as unsynced."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
@@ -62,36 +63,27 @@ class GroupDriver(Protocol):
     def confirm_leadership(self, done: Callable[[bool], None]) -> None: ...
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class Group:
     """One host's access to the Raft group."""
 
     group_changes = 0
     """How often the group was replaced by a restored or wiped one. Only a client outlives that."""
 
-    def __init__(
-        self,
-        *,
-        host_id: str,
-        machine: Machine,
-        send: Send,
-        clock: Clock,
-        scheduler: Scheduler,
-        rng: random.Random,
-        own_loop: LoopGuard,
-        limits: ProposerLimits | None = None,
-        timeout_s: float = 5.0,
-        is_removed: Callable[[], bool] = lambda: False,
-        storage_full: Callable[[], bool] = lambda: False,
-        voters: Callable[[], Sequence[str]] = lambda: (),
-    ) -> None:
-        limits = limits or ProposerLimits()
-        self.host_id = host_id
-        self.clock = clock
-        self.scheduler = scheduler
-        self.rng = rng
-        self.own_loop = own_loop
-        self.timeout_s = timeout_s
-        self.is_removed = is_removed
+    host_id: str
+    machine: Machine
+    send: Send
+    clock: Clock
+    scheduler: Scheduler
+    rng: random.Random
+    own_loop: LoopGuard
+    limits: ProposerLimits = field(default_factory=ProposerLimits)
+    timeout_s: float = 5.0
+    is_removed: Callable[[], bool] = lambda: False
+    storage_full: Callable[[], bool] = lambda: False
+    voters: Callable[[], Sequence[str]] = lambda: ()
+
+    def __post_init__(self) -> None:
         self.leader: str | None = None
         self.leads = False
         self.term = 0
@@ -105,17 +97,16 @@ class Group:
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()
-        self.machine = machine
         self._driver: GroupDriver | None = None
-        self._storage_full = storage_full
-        self._voters = voters
-        self.time = ClusterTime(clock, lambda: machine.time)
-        self.timers = ClusterTimers(self.time, scheduler)
+        self.time = ClusterTime(self.clock, lambda: self.machine.time)
+        self.timers = ClusterTimers(self.time, self.scheduler)
         self.suspects = CrashIsolation()
-        self.error_log = PersistentErrors(clock.monotonic, lambda: self.leader is not None)
+        self.error_log = PersistentErrors(self.clock.monotonic, lambda: self.leader is not None)
         """Where the background loops of this host report the errors that they retry."""
-        self.deadlines = Deadlines(clock, scheduler)
-        self.subscriptions = Subscriptions(own_loop.create_future, lambda: self.machine.revision)
+        self.deadlines = Deadlines(self.clock, self.scheduler)
+        self.subscriptions = Subscriptions(
+            self.own_loop.create_future, lambda: self.machine.revision
+        )
         self.history = SharedHistory()
         self.submitter = Submitter(
             driver=self,
@@ -123,39 +114,39 @@ class Group:
             open_command=lambda session: commands.open_session(self.machine.applied_index),
             is_session_expired=results.is_session_expired,
             new_session_id=self.new_id,
-            clock=clock,
-            scheduler=scheduler,
+            clock=self.clock,
+            scheduler=self.scheduler,
             deadlines=self.deadlines,
-            make_future=own_loop.create_future,
-            limits=limits,
-            storage_full=storage_full,
+            make_future=self.own_loop.create_future,
+            limits=self.limits,
+            storage_full=self.storage_full,
         )
         self.versions = CommandVersions(self)
         self.once = HostIdempotentProposer(self, self.versions)
         self.large = HostLargeValues(self)
         self.reads = Reads(
             driver=self,
-            clock=clock,
-            scheduler=scheduler,
+            clock=self.clock,
+            scheduler=self.scheduler,
             deadlines=self.deadlines,
-            make_future=own_loop.create_future,
-            leader_wait_s=limits.leader_wait_s,
+            make_future=self.own_loop.create_future,
+            leader_wait_s=self.limits.leader_wait_s,
         )
-        self.reads.is_removed = self.submitter.proposer.is_removed = is_removed
+        self.reads.is_removed = self.submitter.proposer.is_removed = self.is_removed
         self.requests = PeerRpc(
-            host_id=host_id,
-            send=send,
-            clock=clock,
+            host_id=self.host_id,
+            send=self.send,
+            clock=self.clock,
             deadlines=self.deadlines,
-            make_future=own_loop.create_future,
-            run_id=rng.getrandbits(ID_BITS),
+            make_future=self.own_loop.create_future,
+            run_id=self.rng.getrandbits(ID_BITS),
         )
         self.requests.is_old = lambda peer: self.versions.release_of(peer) in (None, OLD_RELEASE)
         self.elsewhere = RemoteResults(
             self.requests,
             self._submit,
             self.submitter.on_applied,
-            clock=clock,
+            clock=self.clock,
             deadlines=self.deadlines,
         )
 
@@ -244,7 +235,7 @@ class Group:
         The leader postpones the expiry when it arrives. Only the direct answer confirms the lease.
         """
         self.late_renewals += 1
-        others = [voter for voter in self._voters() if voter not in (leader, self.host_id)]
+        others = [voter for voter in self.voters() if voter not in (leader, self.host_id)]
         if may_hedge and others and leader != self.host_id:
             self.requests.notify(self.rng.choice(others), HEDGE, [leader, leases])
 
@@ -311,7 +302,7 @@ class Group:
 
     def submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None:
         leader = self.leader
-        if leader is not None and not self.leads and self._storage_full():
+        if leader is not None and not self.leads and self.storage_full():
             self.elsewhere.send(leader, batch, on_refused)
         else:
             self._submit(batch, on_refused)

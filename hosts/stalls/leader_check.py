@@ -13,6 +13,7 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError
@@ -55,6 +56,7 @@ class SurveyAnswer(NamedTuple):
     """Whether the voter was recently found to be too slow to lead."""
 
 
+@dataclass(eq=False, repr=False)
 class LeaderCheck:
     """Compares the leader with the other voters, and answers their surveys.
 
@@ -66,21 +68,16 @@ class LeaderCheck:
             is whether the leader has been silent.
     """
 
-    def __init__(
-        self,
-        group: Group,
-        raft: RaftDriver,
-        traffic_bytes: Callable[[str], int],
-        on_delay: Callable[[bool], None],
-    ) -> None:
-        self._traffic_bytes = traffic_bytes
-        self._on_delay = on_delay
-        self._group = group
-        self._raft = raft
-        self._node = raft.node
-        self._now = group.clock.monotonic
-        self._requests = group.requests
-        self._tasks = TaskSet(group.own_loop, "leader check")
+    group: Group
+    raft: RaftDriver
+    traffic_bytes: Callable[[str], int]
+    on_delay: Callable[[bool], None]
+
+    def __post_init__(self) -> None:
+        self._node = self.raft.node
+        self._now = self.group.clock.monotonic
+        self._requests = self.group.requests
+        self._tasks = TaskSet(self.group.own_loop, "leader check")
         self._overloaded_at = -math.inf
         self._found_slow_at: dict[str, float] = {}
         self._reached_at: dict[str, float] = {}
@@ -101,48 +98,48 @@ class LeaderCheck:
     async def _watch(self) -> None:
         node = self._node
         while True:
-            waiting, late_renewals = self._waiting_for_leader(), self._group.late_renewals
+            waiting, late_renewals = self._waiting_for_leader(), self.group.late_renewals
             await asyncio.sleep(CHECK_INTERVAL_S)
             if node.is_leader:
                 await self._transfer_if_link_is_broken()
             else:
                 is_silent = self._now() - node.elections.heard_at > SLOW_ROUND_TRIP_S
                 is_waiting = bool(waiting & self._waiting_for_leader())
-                is_delayed = is_silent or is_waiting or self._group.late_renewals > late_renewals
-                if is_delayed or self._group.stalled:  # a stalled host has no renewals to wait for
-                    self._on_delay(is_silent and node.leader is not None)
+                is_delayed = is_silent or is_waiting or self.group.late_renewals > late_renewals
+                if is_delayed or self.group.stalled:  # a stalled host has no renewals to wait for
+                    self.on_delay(is_silent and node.leader is not None)
                 if is_delayed and node.leader and node.is_voter and not self._is_excused():
                     await self._replace_if_slow(node.leader, node.term)
 
     def _waiting_for_leader(self) -> set[tuple[str, int | None]]:
         """Return the IDs of this host's oldest unanswered command and read."""
         oldest = {
-            "command": next(iter(self._group.submitter.proposer.inflight), None),
-            "read": self._raft.forwarding.oldest_read,
+            "command": next(iter(self.group.submitter.proposer.inflight), None),
+            "read": self.raft.forwarding.oldest_read,
         }
         return {(kind, id_) for kind, id_ in oldest.items() if id_ is not None}
 
     def _is_excused(self) -> bool:
         """Return whether the leader's loop is blocked, or an election would wait for this disk."""
         is_blocked = self._now() - self._node.elections.stall_noticed_at < EXCUSED_S
-        return is_blocked or self._raft.lag.sync_s > SLOW_ROUND_TRIP_S
+        return is_blocked or self.raft.lag.sync_s > SLOW_ROUND_TRIP_S
 
     # --- deciding ---------------------------------------------------------------------------------
 
     async def _replace_if_slow(self, leader: str, term: int) -> None:
-        if await round_trips(self._group, [leader], SLOW_ROUND_TRIP_S):
+        if await round_trips(self.group, [leader], SLOW_ROUND_TRIP_S):
             return
-        began, traffic_bytes = self._now(), self._traffic_bytes(leader)
+        began, traffic_bytes = self._now(), self.traffic_bytes(leader)
         slow: dict[str, SurveyAnswer] = {}
         for _ in range(SLOW_SURVEYS):
             reports = await self._survey(self._voters_except(leader))
             slow = {voter: report for voter, report in reports.items() if report.finds_leader_slow}
             if len(slow) < self._node.configuration.quorum or self._node.term != term:
                 return
-        bytes_per_s = (self._traffic_bytes(leader) - traffic_bytes) / (self._now() - began)
+        bytes_per_s = (self.traffic_bytes(leader) - traffic_bytes) / (self._now() - began)
         if bytes_per_s >= BUSY_BYTES_PER_S:  # overload would fill the links of any leader
             queueing_s = 2 * SOCKET_BYTES / bytes_per_s
-            if await round_trips(self._group, [leader], SLOW_ROUND_TRIP_S + queueing_s):
+            if await round_trips(self.group, [leader], SLOW_ROUND_TRIP_S + queueing_s):
                 return
         # Only the longest log is sure to win, and followers that decide at once choose the same.
         successor = max(
@@ -156,7 +153,7 @@ class LeaderCheck:
         node = self._node
         if node.term == term and node.leader is not None and not node.is_leader:
             node.on_notice(f"leader {node.leader} answers much later than the other hosts")
-            self._raft.on_message(node.leader, {"type": "timeout_now", "term": term})
+            self.raft.on_message(node.leader, {"type": "timeout_now", "term": term})
         reply(None)
 
     async def _transfer_if_link_is_broken(self) -> None:
@@ -170,7 +167,7 @@ class LeaderCheck:
         while silent := silent & node.leadership.silent_voters():
             heard = set(self._voters_except(node.host_id)) - node.leadership.silent_voters()
             # A voter that is still writing the new term is silent, but answers a ping.
-            silent -= (await round_trips(self._group, sorted(silent), PING_TIMEOUT_S)).keys()
+            silent -= (await round_trips(self.group, sorted(silent), PING_TIMEOUT_S)).keys()
             reports = await self._survey(sorted(heard), sorted(silent))
             successors = {
                 voter: {peer for peer in silent if trips.get(peer, math.inf) < SLOW_ROUND_TRIP_S}
@@ -182,7 +179,7 @@ class LeaderCheck:
             silent = successors.get(successor, set[str]())
             if silent and self._now() - began >= BROKEN_LINK_S:
                 node.transfer.start(successor, lambda error: None)  # a failure is found again
-                self._raft.wake()
+                self.raft.wake()
                 return
             await asyncio.sleep(CHECK_INTERVAL_S if silent else BROKEN_LINK_S)
 
@@ -211,7 +208,7 @@ class LeaderCheck:
         """Measure the voters. `silent` are those that the leader who asks does not reach."""
         node, quorum = self._node, self._node.configuration.quorum
         leader = node.leader or self._node.host_id
-        trips = await round_trips(self._group, node.configuration.voters, PING_TIMEOUT_S)
+        trips = await round_trips(self.group, node.configuration.voters, PING_TIMEOUT_S)
         self._reached_at.update((voter, self._now()) for voter in silent if voter in trips)
         limit_s = max(SLOW_ROUND_TRIP_S, SLOWER_RATIO * majority_round_trip(trips, quorum, leader))
         has_recovered = any(

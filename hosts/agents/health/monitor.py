@@ -73,21 +73,17 @@ class _MonitoredAgent:
         return cls(now, busy_s, checked_at=now, backed_up_at=now, checked_turns=activation.turns)
 
 
+@dataclass(eq=False, repr=False)
 class HealthMonitor:
     """The health checker of one host. `live` has the agents in its memory."""
 
-    def __init__(
-        self,
-        context: AgentContext,
-        live: Mapping[str, Activation],
-        restarts: Restarts,
-        backups: StateCopies,
-    ) -> None:
-        self._context = context
-        self._now = context.group.clock.monotonic
-        self._live = live
-        self._restarts = restarts
-        self._backups = backups
+    context: AgentContext
+    live: Mapping[str, Activation]
+    restarts: Restarts
+    backups: StateCopies
+
+    def __post_init__(self) -> None:
+        self._now = self.context.group.clock.monotonic
         self._seen: dict[Activation, _MonitoredAgent] = {}
         self._to_check: list[Activation] = []
         self._slice_agents = 0
@@ -111,14 +107,14 @@ class HealthMonitor:
         self._weighed = 0
         for _ in range(min(self._slice_agents, len(self._to_check))):
             activation = self._to_check.pop()
-            if self._live.get(activation.name) is activation and not activation.anonymous:
+            if self.live.get(activation.name) is activation and not activation.anonymous:
                 self._check_agent(activation, now)
 
     def _begin_pass(self) -> None:
-        self._to_check = list(self._live.values())
+        self._to_check = list(self.live.values())
         self._slice_agents = min(SLICE_AGENTS_MAX, 1 + len(self._to_check) // SLICES)
         self._lag_before_s, self._lag_s = self._lag_s, 0.0
-        for activation in [one for one in self._seen if self._live.get(one.name) is not one]:
+        for activation in [one for one in self._seen if self.live.get(one.name) is not one]:
             del self._seen[activation]
 
     def _check_agent(self, activation: Activation, now: float) -> None:
@@ -233,14 +229,14 @@ class HealthMonitor:
         self, activation: Activation, seen: _MonitoredAgent, copies: bool, _: AgentHooks
     ) -> None:
         if seen.suspect:
-            seen.corrupt = await self._backups.check(activation)
+            seen.corrupt = await self.backups.check(activation)
         elif _has_check(activation):
-            seen.corrupt = await self._backups.ask(activation)
+            seen.corrupt = await self.backups.ask(activation)
         seen.suspect = False
         if seen.corrupt or not copies:
             return
         seen.backed_up_at = self._now()
-        await self._backups.take(activation)
+        await self.backups.take(activation)
         seen.backed_up_commits = activation.commits + 1  # including this turn
 
     def _on_checked(self, seen: _MonitoredAgent, error: BaseException | None) -> None:
@@ -249,7 +245,7 @@ class HealthMonitor:
             if other is seen:
                 seen.checked_turns = activation.turns
                 if error is not None:
-                    self._context.on_problem(
+                    self.context.on_problem(
                         f"agent {activation.name!r}: its state was not checked: "
                         f"{describe_error(error)}"
                     )
@@ -265,19 +261,17 @@ class HealthMonitor:
             if not rises:
                 return
         self._counts[action.finding] += 1
-        self._context.on_problem(
-            f"agent {name!r}: {action.finding}: {action.text}: {action.remedy}"
-        )
+        self.context.on_problem(f"agent {name!r}: {action.finding}: {action.text}: {action.remedy}")
         if action.remedy == "clean_up":
             seen.weighed_at = float("-inf")
             self._clean_up(activation)
         elif action.remedy == "restart":
-            self._restarts.restart(activation, f"{action.finding}: {action.text}")
+            self.restarts.restart(activation, f"{action.finding}: {action.text}")
         elif action.remedy == "restore":
-            self._restarts.restart(
+            self.restarts.restart(
                 activation,
                 f"{action.finding}: {action.text}",
-                partial(_restored, self._backups, action.text),
+                partial(_restored, self.backups, action.text),
             )
 
     def _clean_up(self, activation: Activation) -> None:
@@ -301,7 +295,7 @@ class HealthMonitor:
 
     def last_failure(self, name: str, life: int) -> dict[str, Any] | None:
         """Return when and why this host last restarted an agent or marked it as failed."""
-        failure = self._restarts.reasons.get((name, life))
+        failure = self.restarts.reasons.get((name, life))
         return None if failure is None else {"at": failure[0], "reason": failure[1]}
 
     def on_gone(self, activation: Activation) -> None:
@@ -313,7 +307,7 @@ class HealthMonitor:
             "watched": len(self._seen),
             "loop_lag_s": round(max(self._lag_s, self._lag_before_s), 4),
             **{f"{name}_total": count for name, count in self._counts.items()},
-            **self._backups.statistics(),
+            **self.backups.statistics(),
         }
 
 

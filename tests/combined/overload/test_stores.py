@@ -58,7 +58,7 @@ async def test_an_update_is_not_refused_after_it_was_applied(host, cluster, /):
     store, keys = host.store("s"), count()
     await store.put("first", 1, retry=1)
     writer = host.runtime.stores.replica.writer
-    writer._config = replace(writer._config, unsynced_bytes_max=120_000)
+    writer.config = replace(writer.config, unsynced_bytes_max=120_000)
     outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, retry=1), 6)
     stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
     acknowledged = [name == "ok" for name, _ in outcomes]

@@ -23,7 +23,7 @@ def virtual(scenario: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], N
 def fill_disk(host: MiniHost) -> None:
     """Stop entries from reaching its state machine."""
     host.catch_up = lambda: None  # type: ignore[method-assign]
-    host.group._storage_full = lambda: True  # pyright: ignore[reportPrivateUsage]
+    host.group.storage_full = lambda: True
 
 
 async def version_at(host: MiniHost) -> int:
