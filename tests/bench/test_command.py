@@ -102,10 +102,10 @@ def test_results_are_printed_although_their_file_cannot_be_written(
     blocked = tmp_path / "a file"
     blocked.write_text("")
     assert main(["run", "--quick", "--json", str(blocked / "result.json")]) == 1
-    told = capsys.readouterr()
-    assert "25,000" in told.out
-    assert "could not be written" in told.err
-    assert "minutes" in told.err
+    captured = capsys.readouterr()
+    assert "25,000" in captured.out
+    assert "could not be written" in captured.err
+    assert "minutes" in captured.err
 
 
 def test_a_document_that_is_no_result_is_named(

@@ -84,9 +84,9 @@ def test_a_cut_tells_the_shares_and_the_errors_of_each_side() -> None:
     assert rows[0]["answered_percent"] == 25
     found = {"cuts": 1, "cut_s": 7.0, "deadline_s": 2.0, "bound_ms": 500, "rows": rows}
     lines = lines_of({"partition": found})
-    told = " ".join(line_of(lines, "leader isolated, minority: strong write"))
-    assert told.startswith("4 25.0 % 2.00")
-    assert told.endswith("NoQuorum 2 (3.01/4.00 ms), OutcomeUnknown 1 (2,000/2,000 ms)")
+    row_text = " ".join(line_of(lines, "leader isolated, minority: strong write"))
+    assert row_text.startswith("4 25.0 % 2.00")
+    assert row_text.endswith("NoQuorum 2 (3.01/4.00 ms), OutcomeUnknown 1 (2,000/2,000 ms)")
 
 
 def test_ages_are_reported_in_milliseconds_and_versions() -> None:

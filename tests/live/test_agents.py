@@ -214,7 +214,7 @@ async def kill(scene: StaleAgentScenario, victim: str, names: list[str], what: s
 # --- graceful shutdown ----------------------------------------------------------------------------
 
 
-def test_agents_leave_a_host_that_is_drained_or_told_to_stop_and_no_call_fails(
+def test_agents_leave_a_host_that_is_drained_or_stopped_and_no_call_fails(
     tmp_path: Path,
 ) -> None:
     asyncio.run(drained(tmp_path))

@@ -222,7 +222,7 @@ async def test_an_operator_checks_a_cluster_and_then_sees_the_suspended_run(tmp_
 
 
 @pytest.mark.runner(run=asyncio.run)
-async def test_clients_are_told_which_class_is_missing(tmp_path, capsys, monkeypatch):
+async def test_clients_learn_which_class_is_missing(tmp_path, capsys, monkeypatch):
     # The host answers at the deadline, and on a busy machine more than a second after it.
     monkeypatch.setattr("quorate.hosts.cli.client.SLACK_S", 60)
     monkeypatch.setattr("quorate.hosts.client.pending_call.GRACE_S", 60)

@@ -75,13 +75,13 @@ def test_flags_are_known_everywhere(tmp_path):
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    told = done.stdout.splitlines()
-    assert [line for line in told if "users" in line] == [
+    lines = done.stdout.splitlines()
+    assert [line for line in lines if "users" in line] == [
         "0 of 1000 users see it",
         "198 of 1000 users see it",
         "1000 of 1000 users see it",
     ]
-    assert "new-checkout is on for 20 %" in told
+    assert "new-checkout is on for 20 %" in lines
 
 
 def printed(folder):

@@ -100,22 +100,22 @@ def test_workers_of_a_dead_program_hold_neither_folders_nor_ports_nor_connection
         assert left.up == [1, 1], "the children broke a link of their parent"
 
 
-def test_a_child_that_uses_its_parents_host_is_told_what_to_do(tmp_path: Path) -> None:
+def test_a_child_that_uses_its_parents_host_gets_advice(tmp_path: Path) -> None:
     with killed(tmp_path) as left:
         *refused, done = left.heard
         assert len(refused) == 2 and done == "its own"
-        for told in refused:
-            assert told.startswith("UsageError: host 'a' runs in process ")
-            assert str(left.process) in told and "start another host in the child" in told
+        for message in refused:
+            assert message.startswith("UsageError: host 'a' runs in process ")
+            assert str(left.process) in message and "start another host in the child" in message
 
 
 def test_injected_children_that_keep_everything_are_noticed_and_named(tmp_path: Path) -> None:
     with killed(tmp_path, "--forget") as left:
         with pytest.raises(WrongDataFolder) as refused:
             asyncio.run(start_again(tmp_path, left.peers))
-        told = str(refused.value)
-        assert f"process {left.process}, which used it, is dead" in told
-        assert {int(number) for number in re.findall(r"(\d+) \(", told)} >= set(left.workers)
+        message = str(refused.value)
+        assert f"process {left.process}, which used it, is dead" in message
+        assert {int(number) for number in re.findall(r"(\d+) \(", message)} >= set(left.workers)
 
 
 def test_a_child_that_ends_in_good_order_leaves_the_loop_of_its_parent_alone(

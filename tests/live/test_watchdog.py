@@ -20,8 +20,8 @@ def test_a_loop_that_sleeps_is_not_woken_and_one_that_stands_is_named(run, monke
     monkeypatch.setattr(watchdog, "STARVED_RATIO", 0)
 
     async def hog():
-        dog, told = watchdog.Watchdog(asyncio.get_running_loop(), time.monotonic), []
-        dog.listen(told.append)
+        dog, stalls = watchdog.Watchdog(asyncio.get_running_loop(), time.monotonic), []
+        dog.listen(stalls.append)
         until, woken_at = time.monotonic() + WITHIN_S / 2, 0
         try:
             while not woken_at or woken_at != dog._answered_at:
@@ -36,6 +36,6 @@ def test_a_loop_that_sleeps_is_not_woken_and_one_that_stands_is_named(run, monke
                     assert time.monotonic() < until
                 await asyncio.sleep(0.01)
         finally:
-            dog.unlisten(told.append)
+            dog.unlisten(stalls.append)
 
     run(hog())

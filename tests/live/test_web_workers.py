@@ -31,7 +31,7 @@ def logs(folder):
     return "".join(path.read_text() for path in folder.glob("log-*"))
 
 
-def test_workers_that_each_start_the_host_are_told_to_connect_as_clients(tmp_path):
+def test_workers_that_each_start_the_host_are_advised_to_connect_as_clients(tmp_path):
     (http,) = free_addresses(1)
     with running(tmp_path, *uvicorn(http, "web_starlette:app", 2)) as server:
         try:

@@ -115,10 +115,12 @@ class Terminal:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
 
-def _of(peer: str, told: str, values: dict[str, Any]) -> dict[str, Any]:
+def _of(peer: str, example_host: str, values: dict[str, Any]) -> dict[str, Any]:
     """What this peer is started with, where the page shows another host's settings."""
     its = {**values, "data": Path(values["data"]).with_name(peer), "listen": values["peers"][peer]}
     if "tls" in values:
         files: dict[str, str] = values["tls"]
-        its["tls"] = {name: re.sub(rf"^{told}\.", f"{peer}.", file) for name, file in files.items()}
+        its["tls"] = {
+            name: re.sub(rf"^{example_host}\.", f"{peer}.", file) for name, file in files.items()
+        }
     return its

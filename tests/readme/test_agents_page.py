@@ -21,23 +21,23 @@ def section(title: str) -> str:
 
 
 def test_every_option_of_a_class_is_there_with_its_default() -> None:
-    told = re.findall(r"^\| `(\w+)` \| `(.+?)` \|", section("Options"), flags=re.MULTILINE)
+    documented = re.findall(r"^\| `(\w+)` \| `(.+?)` \|", section("Options"), flags=re.MULTILINE)
     hints = {
         name: hint
         for cls in quorate.Agent.__mro__
         for name, hint in inspect.get_annotations(cls).items()
         if "ClassVar" in str(hint)
     }
-    assert {name: default.replace('"', "'") for name, default in told} == {
+    assert {name: default.replace('"', "'") for name, default in documented} == {
         name: repr(getattr(quorate.Agent, name)) for name in hints
     }
 
 
 def test_every_hook_is_there_with_its_arguments() -> None:
-    told = set(re.findall(r"^\| `(\w+\(.*?\))` \|", section("Hooks"), flags=re.MULTILINE))
+    documented = set(re.findall(r"^\| `(\w+\(.*?\))` \|", section("Hooks"), flags=re.MULTILINE))
     hooks = {
         f"{name}({', '.join(list(inspect.signature(hook).parameters)[1:])})"
         for name, hook in inspect.getmembers(quorate.Agent, inspect.isfunction)
         if name.startswith("on_") or name == "check_state"
     }
-    assert told == hooks
+    assert documented == hooks

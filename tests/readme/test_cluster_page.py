@@ -31,8 +31,8 @@ def shown(setting: dataclasses.Field[object]) -> str:
 
 
 def test_the_table_has_every_setting_with_its_default() -> None:
-    told = {name: default for name, default, _ in ROWS}
-    assert told == {one.name: shown(one) for one in dataclasses.fields(Settings)}
+    documented = {name: default for name, default, _ in ROWS}
+    assert documented == {one.name: shown(one) for one in dataclasses.fields(Settings)}
 
 
 def test_a_file_of_settings_is_understood(tmp_path: Path) -> None:

@@ -43,12 +43,12 @@ def section(page: str, title: str) -> str:
 )
 def test_every_command_is_there_with_its_options(page: str, title: str, parser: Any) -> None:
     rows = re.findall(r"^\| `([a-z][^`]*)` \| .+? \| (.*?) ?\|$", section(page, title), re.M)
-    told = {words: set(re.findall(r"--[a-z-]+", text)) - EVERYWHERE for words, text in rows}
+    documented = {words: set(re.findall(r"--[a-z-]+", text)) - EVERYWHERE for words, text in rows}
     there = {one.words.partition(" [drain")[0]: one.options for one in commands(parser)}
     for words in ELSEWHERE:
-        if words in told:
-            told[words] = there[words] = frozenset()
-    assert told == there
+        if words in documented:
+            documented[words] = there[words] = frozenset()
+    assert documented == there
 
 
 @pytest.mark.parametrize(
@@ -73,6 +73,6 @@ def test_a_table_of_choices_lists_exactly_those_that_exist(
 def test_every_option_of_virtual_time_is_there() -> None:
     page = section("virtual-time.md", "")  # the options that begin with --quorate are pytest's
     rows = re.findall(r"^\| (`--(?!quorate).+?) \|", page, flags=re.MULTILINE)
-    told = set(re.findall(r"--[a-z-]+", " ".join(rows))) - EVERYWHERE
+    documented = set(re.findall(r"--[a-z-]+", " ".join(rows))) - EVERYWHERE
     (there,) = [one for one in commands(words_of_chaos.build()) if one.words == "virtual"]
-    assert told == there.options
+    assert documented == there.options

@@ -20,10 +20,10 @@ def code(text: str) -> set[str]:
     return set(re.findall(r"\w+", " ".join(fenced + inline)))
 
 
-TOLD = set[str]().union(*(code(page.read_text(encoding="utf-8")) for page in PAGES[1:]))
+DOCUMENTED = set[str]().union(*(code(page.read_text(encoding="utf-8")) for page in PAGES[1:]))
 OF_A_HOST = {name for name in dir(quorate.Host) if not name.startswith("_")} - INSIDE
 
 
 @pytest.mark.parametrize("names", [quorate.__all__, OF_A_HOST], ids=["quorate", "quorate.Host"])
 def test_every_public_name_is_in_the_manual(names: set[str]) -> None:
-    assert set(names) <= TOLD, sorted(set(names) - TOLD)
+    assert set(names) <= DOCUMENTED, sorted(set(names) - DOCUMENTED)

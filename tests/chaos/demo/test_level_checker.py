@@ -37,8 +37,8 @@ def write(level: str, host: str, value: Any, **more: Any) -> Scene:
 
 def read(level: str, host: str, value: Any = None, error: str = "") -> Scene:
     side = "minority" if host == "c" else "majority"
-    told = {"ok": False, "error": error} if error else {"ok": True, "value": value}
-    return {"level": level, "host": host, "side": side, "took_ms": 3.0, **told}
+    outcome = {"ok": False, "error": error} if error else {"ok": True, "value": value}
+    return {"level": level, "host": host, "side": side, "took_ms": 3.0, **outcome}
 
 
 def version(host: str, value: Any) -> Scene:

@@ -136,6 +136,6 @@ def test_wrong_usage_starts_nothing(words: str, text: str, capsys: Output) -> No
 
 def test_the_manual_and_the_command_list_every_example(capsys: Output) -> None:
     page = (ROOT / "docs" / "experiments.md").read_text(encoding="utf-8")
-    told = re.findall(r"^\| `([a-z-]+)` \|", page.partition("## Examples")[2], re.MULTILINE)
+    documented = re.findall(r"^\| `([a-z-]+)` \|", page.partition("## Examples")[2], re.MULTILINE)
     assert main(["example"]) == 0
-    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == sorted(told)
+    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == sorted(documented)

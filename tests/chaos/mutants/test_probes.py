@@ -29,12 +29,12 @@ def done(process: str, at: int, f: str, key: str | None, value: Any, answer: Any
 
 def test_a_holder_that_outlasts_the_next_grant_is_found() -> None:
     first = done("a", 0, "acquire", "x", None, 3)
-    told = done("a", 2, "believe", "x", 3, True)
+    belief = done("a", 2, "believe", "x", 3, True)
     second = done("b", 4, "acquire", "x", None, 7)
     late = done("a", 6, "believe", "x", 3, True)
     honest = done("a", 6, "believe", "x", 3, False)
-    assert check_holding(pair([*first, *told, *second, *honest])).verdict == "held"
-    found = check_holding(pair([*first, *told, *second, *late]))
+    assert check_holding(pair([*first, *belief, *second, *honest])).verdict == "held"
+    found = check_holding(pair([*first, *belief, *second, *late]))
     assert found.verdict == "broken"
     assert found.kinds == {"two-holders"}
 

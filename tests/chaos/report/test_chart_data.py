@@ -124,8 +124,8 @@ def test_service_is_counted_by_the_side_of_the_cut_and_by_level() -> None:
         call("c/2", 1.4, 1.5, level="local"),
     ]
     rows = recovery.served(calls, [fault("halves", 1.0, 2.0, pairs=AB_C)], "abc", 3.0)
-    told = [(r.side, r.majority, r.level, r.made, r.during, r.ok) for r in rows]
-    assert told == [
+    summaries = [(r.side, r.majority, r.level, r.made, r.during, r.ok) for r in rows]
+    assert summaries == [
         (("a", "b"), True, "strong", 2, 1, 2),
         (("c",), False, "local", 1, 1, 1),
         (("c",), False, "strong", 1, 0, 0),

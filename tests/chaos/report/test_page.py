@@ -137,14 +137,14 @@ def test_a_run_torn_anywhere_has_a_page(part: int) -> None:
     run, history, faults = make(Scene(seconds=1.5, cuts=(Cut("a", 0.4, 0.9),))).texts()
     whole = "".join(history)
     torn = whole[: len(whole) * part // 8].splitlines(keepends=True)
-    told = "".join(faults)
+    fault_log = "".join(faults)
     root = parse(
         page(
             recorded(
                 "torn",
                 run[: len(run) * part // 8],
                 torn,
-                told[: len(told) * part // 8].splitlines(keepends=True),
+                fault_log[: len(fault_log) * part // 8].splitlines(keepends=True),
             )
         )
     )

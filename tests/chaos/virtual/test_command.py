@@ -15,13 +15,13 @@ GREETINGS, TOUCHY = "tests.chaos.virtual.own:Greetings", "tests.chaos.virtual.ow
 
 def run(capsys: pytest.CaptureFixture[str], *words: str) -> tuple[int, str]:
     code = main(["virtual", *words])
-    told = capsys.readouterr()
-    return code, told.out + told.err
+    output = capsys.readouterr()
+    return code, output.out + output.err
 
 
 def test_seeds_of_a_subject_of_ones_own_hold(capsys: pytest.CaptureFixture[str]) -> None:
-    code, told = run(capsys, "--subject", GREETINGS, "--seeds", "3", "--jobs", "1", "--json")
-    summary = json.loads(told.splitlines()[0])  # behind it: progress, where the machine is busy
+    code, output = run(capsys, "--subject", GREETINGS, "--seeds", "3", "--jobs", "1", "--json")
+    summary = json.loads(output.splitlines()[0])  # behind it: progress, where the machine is busy
     assert (code, summary["seeds"], summary["held"], summary["failed"]) == (0, 3, 3, [])
     assert summary["answered"] > 100
 
@@ -32,14 +32,14 @@ def test_a_failure_is_reduced_to_the_fewest_faults_and_replays(
     """`Touchy` needs one host down while another is isolated, which takes only a few of a seed's
     faults.
     """
-    code, told = run(capsys, "--subject", TOUCHY, "--jobs", "1", "--first-seed", "40")
+    code, output = run(capsys, "--subject", TOUCHY, "--jobs", "1", "--first-seed", "40")
     assert code == 1
-    counts = re.search(r"(\d+) of its (\d+) faults are enough", told)
+    counts = re.search(r"(\d+) of its (\d+) faults are enough", output)
     assert counts is not None
     assert int(counts[1]) < min(5, int(counts[2]))
-    (line,) = [line for line in told.splitlines() if line.startswith("replay:")]
-    finding = told.splitlines()[told.splitlines().index(line) - 1].strip()
-    transcript = told.partition("transcript ")[2][:32]
+    (line,) = [line for line in output.splitlines() if line.startswith("replay:")]
+    finding = output.splitlines()[output.splitlines().index(line) - 1].strip()
+    transcript = output.partition("transcript ")[2][:32]
     words = line.removeprefix("replay: quorate chaos virtual ").split()
     code, again = run(capsys, *words)
     assert code == 1
@@ -61,9 +61,9 @@ def test_a_failure_is_reduced_to_the_fewest_faults_and_replays(
 def test_invalid_arguments_are_refused(
     capsys: pytest.CaptureFixture[str], words: list[str], said: str
 ) -> None:
-    code, told = run(capsys, *words)
+    code, output = run(capsys, *words)
     assert code == 2
-    assert said in told
+    assert said in output
 
 
 def test_findings_are_of_one_kind_whatever_their_numbers_and_hosts() -> None:

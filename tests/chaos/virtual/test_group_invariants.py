@@ -115,17 +115,17 @@ def test_a_flood_of_messages_on_a_link_is_reported() -> None:
 def test_time_passes_by_events_only_and_each_process_has_its_own_clock() -> None:
     queue = EventQueue()
     incarnation = Incarnation(queue, clock_rate=1.5, clock_offset_s=10.0)
-    told: list[tuple[str, float]] = []
-    incarnation.call_later(3.0, lambda: told.append(("later", incarnation.monotonic())))
-    incarnation.call_soon(lambda: told.append(("soon", round(incarnation.monotonic(), 3))))
+    fired: list[tuple[str, float]] = []
+    incarnation.call_later(3.0, lambda: fired.append(("later", incarnation.monotonic())))
+    incarnation.call_soon(lambda: fired.append(("soon", round(incarnation.monotonic(), 3))))
     queue.run_until(1.0)
     incarnation.pause()
     queue.run_until(5.0)
-    assert told == [("soon", 10.0)]
+    assert fired == [("soon", 10.0)]
     incarnation.resume()
     queue.run_until(6.0)
-    assert told[1] == ("later", 17.5)  # at 2 s of the world it was due, at 5 s it could
-    incarnation.call_later(0.1, lambda: told.append(("never", 0.0)))
+    assert fired[1] == ("later", 17.5)  # at 2 s of the world it was due, at 5 s it could
+    incarnation.call_later(0.1, lambda: fired.append(("never", 0.0)))
     incarnation.end()
     queue.run_until(9.0)
-    assert len(told) == 2
+    assert len(fired) == 2

@@ -46,10 +46,10 @@ def test_there_is_a_known_seed_for_every_mutant() -> None:
 def test_the_mutant_is_found(name: str) -> None:
     seed, text = KNOWN[name]
     task = BatchOptions(("group",), plant=name)
-    told: list[str] = []
+    findings: list[str] = []
     for candidate in range(seed, seed + SEEDS_MAX):
         report = task.run(task.options(candidate))
         if report.verdict == "broken":
-            told = report.findings
+            findings = report.findings
             break
-    assert any(text in finding for finding in told), told
+    assert any(text in finding for finding in findings), findings

@@ -48,8 +48,12 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
     tell = Runtime.tell
 
     def as_released(self: Runtime) -> Any:
-        told = tell(self)
-        return told if self.host_id != "d" else {k: v for k, v in told.items() if k != COMMANDS}
+        metadata = tell(self)
+        return (
+            metadata
+            if self.host_id != "d"
+            else {k: v for k, v in metadata.items() if k != COMMANDS}
+        )
 
     monkeypatch.setattr(Runtime, "tell", as_released)
     if injected:

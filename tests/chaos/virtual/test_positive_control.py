@@ -14,16 +14,16 @@ from quorate.chaos.sim.engine import main
 
 def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_faults() -> None:
     seeds = ("--first-seed", "5", "--seeds", "12")
-    told = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-m", "quorate.chaos.sim.engine", "--unpatched", *seeds],
         env={**os.environ, "PYTHONHASHSEED": "0"},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert told.returncode == 0, told.stdout + told.stderr
-    assert "acknowledged write" in told.stdout
-    assert "is lost: no host has it" in told.stdout
+    assert completed.returncode == 0, completed.stdout + completed.stderr
+    assert "acknowledged write" in completed.stdout
+    assert "is lost: no host has it" in completed.stdout
 
 
 def test_the_snapshots_of_the_control_contain_its_data() -> None:

@@ -36,6 +36,6 @@ def in_a_process_of_its_own(hash_seed: str, folder: Path) -> list[str]:
 def test_a_seed_gives_the_same_run_in_every_process_and_checkout(tmp_path: Path) -> None:
     (tmp_path / "quorate").symlink_to(Path(quorate.__file__).parent)
     tasks = [BatchOptions((name,), seconds=2.0) for name in SUBJECTS]
-    told = [task.run(task.options(3)).hash for task in tasks]
-    assert len(set(told)) == len(SUBJECTS)
-    assert in_a_process_of_its_own("4711", tmp_path) == told
+    hashes = [task.run(task.options(3)).hash for task in tasks]
+    assert len(set(hashes)) == len(SUBJECTS)
+    assert in_a_process_of_its_own("4711", tmp_path) == hashes

@@ -123,13 +123,13 @@ def test_an_invariant_violation_fails_the_test_with_its_trace(scenario, mutants,
 
 
 def test_a_seed_is_the_same_run_each_time():
-    told = []
+    outcomes = []
     for _ in range(2):
         run = opened(5, "all")
         run.run(cart_under_cuts(run, rounds=25), timeout=300)
-        told.append((run.cluster.world.transcript.hash, run.cluster.nemesis.counts))
+        outcomes.append((run.cluster.world.transcript.hash, run.cluster.nemesis.counts))
         run.end()
-    assert told[0] == told[1]
+    assert outcomes[0] == outcomes[1]
 
 
 @pytest.mark.quorate(virtual=True)

@@ -12,8 +12,8 @@ class Worker(quorate.Agent):
 class Registrar(quorate.Agent):
     @quorate.on("quorate", "agents.started", agent="registrar")
     async def started(self, message: quorate.Message[dict[str, object]]):
-        told = {"agent_id": message.value["name"]}
-        await self.agents.topic("bus").publish("agent.lifecycle.started", told)
+        payload = {"agent_id": message.value["name"]}
+        await self.agents.topic("bus").publish("agent.lifecycle.started", payload)
 
 
 pytestmark = pytest.mark.quorate(hosts=3, virtual=True, agents=[Worker, Registrar])

@@ -165,9 +165,9 @@ async def test_a_failure_reaches_everybody_who_waits_and_is_not_kept(
     with pytest.raises(KeyError):
         await mine
     for other in others:
-        with pytest.raises(ComputationFailed, match="no price") as told_of:
+        with pytest.raises(ComputationFailed, match="no price") as raised:
             await other
-        assert told_of.value.kind == "KeyError"
+        assert raised.value.kind == "KeyError"
     assert await b.get_or_compute("k", Work("now")) == "now"
 
 

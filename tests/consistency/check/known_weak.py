@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.consistency.check.history_builder import (
-    Told,
+    Events,
     broken,
     did,
     failed,
@@ -30,7 +30,7 @@ TERRY_2013 = "Terry, Replicated Data Consistency Explained Through Baseball, 201
 OURS = "ours"
 
 
-def put(s: str, start: float, end: float, value: Any, actor: int, seq: int, **more: Any) -> Told:
+def put(s: str, start: float, end: float, value: Any, actor: int, seq: int, **more: Any) -> Events:
     """A write of a session, named by its dot."""
     return did(s, start, end, "write", value, session=s, dot=(actor, seq), **more)
 
@@ -42,7 +42,7 @@ def saw(
     value: Any,
     versions: dict[Any, int] | None = None,
     **more: Any,
-) -> Told:
+) -> Events:
     return read(s, start, end, value, session=s, versions=versions, **more)
 
 
@@ -113,7 +113,7 @@ SESSIONS = [
 # fmt: on
 
 
-def near(start: float, value: Any, versions: dict[Any, int], **bound: Any) -> Told:
+def near(start: float, value: Any, versions: dict[Any, int], **bound: Any) -> Events:
     """A bounded read. Times are in seconds."""
     return did(
         "r", start, start + 0.001, "read", bound or None, value, versions=versions, level="bounded"
@@ -199,7 +199,7 @@ COUNTERS = [
 # fmt: on
 
 
-def at(host: str, time: float, result: Any, f: str = "final", **more: Any) -> Told:
+def at(host: str, time: float, result: Any, f: str = "final", **more: Any) -> Events:
     """The final state of one replica."""
     return did(f"{f} {host} {time}", time, time + 0.5, f, None, result, host=host, **more)
 
@@ -291,11 +291,11 @@ REPLICATED = [
 # fmt: on
 
 
-def grant(client: str, start: float, end: float, token: int | None) -> Told:
+def grant(client: str, start: float, end: float, token: int | None) -> Events:
     return did(client, start, end, "acquire", None, token)
 
 
-def effect(client: str, start: float, end: float, token: int, **more: Any) -> Told:
+def effect(client: str, start: float, end: float, token: int, **more: Any) -> Events:
     return did(client, start, end, "effect", token, **more)
 
 

@@ -72,22 +72,22 @@ def test_a_line_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_torn_last_line_is_left_out_and_reported() -> None:
     whole = [line(f="write", key="x", value=1), line(type="ok", time=2)]
-    told = load([*whole[:1], whole[1][:-9]])
-    assert [op.outcome for op in told.operations] == ["unknown"]
-    assert "line 2, the last, is torn" in told.notes[0]
-    assert any("torn" in note for note in check("register", told).notes)
+    recorded = load([*whole[:1], whole[1][:-9]])
+    assert [op.outcome for op in recorded.operations] == ["unknown"]
+    assert "line 2, the last, is torn" in recorded.notes[0]
+    assert any("torn" in note for note in check("register", recorded).notes)
 
 
 def test_a_whole_last_line_needs_no_end() -> None:
-    told = load([line(), OK.rstrip()])
-    assert not told.notes
-    assert told.operations[0].outcome == "ok"
+    recorded = load([line(), OK.rstrip()])
+    assert not recorded.notes
+    assert recorded.operations[0].outcome == "ok"
 
 
 def test_empty_lines_and_bytes_are_fine_and_info_means_unknown() -> None:
-    told = load([line().encode(), b"\n", line(type="info", time=2).encode()])
-    assert told.operations[0].outcome == "unknown"
-    assert told.operations[0].line == 1
+    recorded = load([line().encode(), b"\n", line(type="info", time=2).encode()])
+    assert recorded.operations[0].outcome == "unknown"
+    assert recorded.operations[0].line == 1
 
 
 def test_reading_is_a_stream() -> None:
@@ -130,13 +130,13 @@ def test_rubbish_is_an_error_or_a_verdict(values: list[Any], model: str, data: A
     """For any arguments and responses, a checker returns a verdict or reports malformed input."""
     names = ["read", "write", "cas", "txn", "put", "add", "final", "append", "acquire", "effect",
              "conflicts", "increment", "assign", "remove", "delete", "get"]  # fmt: skip
-    told = [
+    recorded = [
         did(number, number, number + 0.5, data.draw(st.sampled_from(names)), value,
             data.draw(JSON), key=data.draw(st.sampled_from(["x", "y", None])))
         for number, value in enumerate(values)
     ]  # fmt: skip
     try:
-        verdict = check(model, history(*told))
+        verdict = check(model, history(*recorded))
     except MalformedHistory as error:
         assert "operation " in str(error)
     else:
@@ -147,34 +147,34 @@ def test_rubbish_is_an_error_or_a_verdict(values: list[Any], model: str, data: A
 
 def test_every_generated_history_survives_serialization() -> None:
     """The verdict is the same after writing and reading."""
-    for model, told in (
+    for model, recorded in (
         ("session", sessions(3, "no-token")),
         ("crdt", replicated(4, "add", "drop")),
         ("kv", run(5, Plan(50, 4, unknown_percent=5), key_values())),
     ):
         events: list[Event] = []
-        for op in told.operations:
+        for op in recorded.operations:
             more = {"session": op.session, "level": op.level}
             events.append(Event("invoke", op.process, op.start, op.f, op.key, op.value, **more))
             if op.end is not None:
                 more = {"dot": op.dot, "versions": op.versions, "shown": op.shown, "host": op.host}
                 events.append(Event(op.outcome, op.process, op.end, value=op.result, **more))
         again = load([dump(event) for event in merge(events)])
-        first, second = check(model, told), check(model, again)
+        first, second = check(model, recorded), check(model, again)
         assert (first.verdict, first.kinds) == (second.verdict, second.kinds)
 
 
 def test_merging_claims_no_order_that_was_not_seen() -> None:
     one = [Event("invoke", "a", 1, "read", "x"), Event("ok", "a", 2)]
     other = [Event("invoke", "b", 2, "read", "x"), Event("ok", "b", 2)]
-    told = pair(merge(one, other))
-    assert [op.process for op in told.operations] == ["a", "b"]
-    assert told.operations[1].invoked < told.operations[0].ended
+    recorded = pair(merge(one, other))
+    assert [op.process for op in recorded.operations] == ["a", "b"]
+    assert recorded.operations[1].invoked < recorded.operations[0].ended
 
 
 def test_a_cut_history_has_what_was_in_flight_as_unknown() -> None:
-    told = history(write("a", 0, 5, 1), reads("b", 1, 2, 1), write("a", 6, 7, 2))
-    assert [op.outcome for op in cut(told.operations, 3)] == ["unknown", "ok"]
+    recorded = history(write("a", 0, 5, 1), reads("b", 1, 2, 1), write("a", 6, 7, 2))
+    assert [op.outcome for op in cut(recorded.operations, 3)] == ["unknown", "ok"]
 
 
 def test_a_raised_error_says_whether_it_happened() -> None:
@@ -212,19 +212,19 @@ UNKNOWN = """\
 
 
 def test_a_verdict_is_read_aloud() -> None:
-    told = history(
+    recorded = history(
         write("a", 0, 1, 1), write("b", 2, 5, 2), lost("d", 3, "read"), reads("c", 6, 7, 1)
     )
-    text = check("register", told).text()
+    text = check("register", recorded).text()
     text = "\n".join(part.rstrip() for part in text.splitlines())
     assert text == PICTURE, text
 
 
 def test_an_unknown_bar_has_no_end() -> None:
-    told = history(
+    recorded = history(
         lost("a", 0, "write", 1),
         reads("b", 1, 2, None, host="h1"),
         did("b", 3, 4, "txn", [["append", "x", 1], ["r", "y", None]],
             [["append", "x", 1], ["r", "y", [2]]], key=None),
     )  # fmt: skip
-    assert "\n".join(timeline(told)) == UNKNOWN
+    assert "\n".join(timeline(recorded)) == UNKNOWN

@@ -31,7 +31,7 @@ def test_the_counterexample_is_refuted_too(case: Case) -> None:
     verdict = case.judge()
     example = verdict.counterexample
     assert example is not None
-    assert 0 < len(example.operations) <= len(history(*case.told).operations)
+    assert 0 < len(example.operations) <= len(history(*case.calls).operations)
     again = check(case.model, example, Options(**case.options))
     assert again.verdict == "broken", verdict.text()
 

@@ -92,8 +92,8 @@ def test_the_search_agrees_with_trying_every_order(seed: int) -> None:
 
 def test_both_verdicts_are_met_often() -> None:
     plan = Plan(6, 3, unknown_percent=20)
-    told = [agree(Register(), spoilt(s, run(s, plan, registers()))) for s in range(100)]
-    assert 10 < sum(told) < 90
+    verdicts = [agree(Register(), spoilt(s, run(s, plan, registers()))) for s in range(100)]
+    assert 10 < sum(verdicts) < 90
 
 
 @many

@@ -246,10 +246,10 @@ class Scenario:
         """
         crdt, other = self.read(a), self.read(b)
         kept = _plain(crdt.value()) & _plain(self.read(self.joined(a, b)).value())
-        for told in range(1, 10_000):
+        for portions_max in range(1, 10_000):
             after: Place | None = START
             seen = crdt.context.copy()
-            for _ in range(told):
+            for _ in range(portions_max):
                 if after is None:
                     return self.data(crdt)
                 part = portion(other, bytes_max, after=after, seen=seen)

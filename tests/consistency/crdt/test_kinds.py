@@ -219,7 +219,7 @@ def test_maps_nest_to_their_limit() -> None:
         crdt.operate("update", ["k", "or_map", op, args], A, 2, 0)
 
 
-def test_kinds_are_told_apart() -> None:
+def test_kinds_are_distinguished() -> None:
     with pytest.raises(UnknownType, match="or_set"):
         new("bag")
     with pytest.raises(WrongType):

@@ -310,7 +310,7 @@ def stays_dead(pair: Pair) -> bool:
     return report.complete and pair.same() and "key-7" not in pair.a.everything("s")
 
 
-def test_mutant_a_cut_that_is_forgotten_or_not_told_is_caught(
+def test_mutant_a_cut_that_is_forgotten_or_not_sent_is_caught(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     assert stays_dead(Pair())

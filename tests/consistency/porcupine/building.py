@@ -34,7 +34,7 @@ def program() -> Path:
     target.parent.mkdir(parents=True, exist_ok=True)
     fresh = target.with_name(f"{target.name}.{os.getpid()}")
     try:
-        told = subprocess.run(
+        completed = subprocess.run(
             [go, "build", "-mod=readonly", "-o", str(fresh), "."],
             cwd=HERE,
             env={**os.environ, "CGO_ENABLED": "0"},
@@ -45,8 +45,8 @@ def program() -> Path:
         )
     except subprocess.TimeoutExpired:
         raise NoGoError(f"go build took more than {BUILD_S} s") from None
-    if told.returncode:
-        raise NoGoError(f"go build failed: {told.stderr.strip()[-600:]}")
+    if completed.returncode:
+        raise NoGoError(f"go build failed: {completed.stderr.strip()[-600:]}")
     # a concurrent build by another worker replaces it with an equivalent file
     fresh.replace(target)
     return target

@@ -56,6 +56,6 @@ def _events(op: Op) -> list[tuple[float, int, Event]]:
     events = [(op.called, 0, Event("invoke", name, op.called, FS[op.kind], op.key, asked))]
     if op.outcome in ENDS:
         kind = ENDS[op.outcome]
-        told = Event(kind, name, op.returned, value=answer if kind == "ok" else None)
-        events.append((op.returned, 1, told))
+        completion = Event(kind, name, op.returned, value=answer if kind == "ok" else None)
+        events.append((op.returned, 1, completion))
     return events

@@ -114,7 +114,7 @@ class _Call:
     answer: Any = None
 
     def moments(self, effect: float, number: int) -> list[tuple[float, int, Any]]:
-        order, told = 2 * number + 1, []
+        order, actions = 2 * number + 1, []
         if self.outcome != "fail" or self.wrong == "failed-yet-done":
             when = effect
             if self.outcome == "unknown":
@@ -124,10 +124,10 @@ class _Call:
             elif self.wrong == "early-effect":
                 when -= 1.5 + self.rng.random()
             if self.outcome != "unknown" or self.rng.random() < 0.5:
-                told.append((when, order, self.act))
+                actions.append((when, order, self.act))
             if self.wrong == "done-twice":
-                told.append((self.end + self.rng.random() * 3, order, self.act))
-        return [*told, (self.end, order + 1, self.tell)]
+                actions.append((self.end + self.rng.random() * 3, order, self.act))
+        return [*actions, (self.end, order + 1, self.tell)]
 
     def invoke(self, time: float) -> None:
         self._ask()

@@ -46,13 +46,13 @@ def verdicts_of(porcupine: Path, files: list[Path]) -> dict[str, str]:
     """File -> Porcupine's word."""
     words: dict[str, str] = {}
     for at in range(0, len(files), FILES_MAX):
-        told = subprocess.run(
+        completed = subprocess.run(
             [str(porcupine), "-limit", "120s", *map(str, files[at : at + FILES_MAX])],
             capture_output=True,
             text=True,
             check=True,
         )
-        for line in told.stdout.splitlines():
+        for line in completed.stdout.splitlines():
             word, path, _ = line.split("\t")
             words[path] = word
     return words
@@ -94,7 +94,7 @@ def test_a_correct_register_holds_and_each_fault_shows(porcupine: Path, tmp_path
     for path, word in words.items():
         found.setdefault(Path(path).stem.rpartition("-")[0], set()).add(word)
     assert found.pop("none") == {"held"}
-    assert {fault for fault, told in found.items() if "broken" not in told} == set()
+    assert {fault for fault, verdicts in found.items() if "broken" not in verdicts} == set()
     assert set(found) == set(systems.FAULTS) - {"none"}
 
 

@@ -20,20 +20,20 @@ def in_a_flush(folder: Path) -> tuple[Opened, list[Exception | None]]:
     for number in range(KEYS):
         opened.replica.put("s", f"k{number}", codec.encode_value(number))
     opened.owner.run_until(lambda: opened.hooks.seq >= opened.replica.head)
-    told: list[Exception | None] = []
-    opened.replica.flush(told.append)
-    assert not told
-    return opened, told
+    outcomes: list[Exception | None] = []
+    opened.replica.flush(outcomes.append)
+    assert not outcomes
+    return opened, outcomes
 
 
 def test_the_tree_is_in_step_while_a_flush_runs(tmp_path: Path) -> None:
     """An exchange compares it and then believes that it has all that the other side has."""
-    opened, told = in_a_flush(tmp_path)
+    opened, outcomes = in_a_flush(tmp_path)
     opened.replica.settle()
     found = opened.replica.tree("s").root()
-    opened.owner.run_until(lambda: bool(told))
+    opened.owner.run_until(lambda: bool(outcomes))
     opened.replica.settle()
-    assert told == [None] and opened.replica.tree("s").root() == found
+    assert outcomes == [None] and opened.replica.tree("s").root() == found
     opened.close()
 
 

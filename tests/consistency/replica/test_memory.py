@@ -43,13 +43,13 @@ def test_a_state_comes_back_from_the_own_disk_as_it_would_from_outside(
 
 def test_reads_of_more_keys_than_are_kept_do_not_fill_the_memory(tmp_path: Path) -> None:
     opened = Opened(tmp_path, ReplicaConfig(cache_keys_max=KEPT))
-    replica, told = opened.replica, list[Exception | None]()
+    replica, outcomes = opened.replica, list[Exception | None]()
     for number in range(KEYS):
         replica.put("s", f"k{number}", codec.encode_value(number))
     replica.operate("s", "counter", "pn_counter", "increment", [5])
     opened.owner.run_until(lambda: opened.hooks.seq >= replica.head)
-    replica.flush(told.append)
-    opened.owner.run_until(lambda: bool(told))
+    replica.flush(outcomes.append)
+    opened.owner.run_until(lambda: bool(outcomes))
     held = replica.key_states.stores["s"]
     assert len(held.states) == KEPT
     counter = replica.read("s", "counter")

@@ -35,10 +35,10 @@ def some_updates(opened: Opened, rng: random.Random) -> None:
 
 
 def flush(opened: Opened) -> None:
-    told: list[Exception | None] = []
-    opened.replica.flush(told.append)
-    opened.owner.run_until(lambda: bool(told))
-    assert told == [None]
+    outcomes: list[Exception | None] = []
+    opened.replica.flush(outcomes.append)
+    opened.owner.run_until(lambda: bool(outcomes))
+    assert outcomes == [None]
 
 
 def found_after(folder: Path, log: bytes, state: bytes) -> Values:

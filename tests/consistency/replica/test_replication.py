@@ -53,8 +53,8 @@ def test_an_absent_owner_costs_disk_and_not_memory(monkeypatch: pytest.MonkeyPat
     for number in range(60):
         town["a"].put(f"k{number}", "x" * 200)
         town.pass_time(0.05)
-    told = town["a"].replica.log.statistics()
-    retained, in_memory = told["retained_bytes"], told["in_memory_bytes"]
+    log_statistics = town["a"].replica.log.statistics()
+    retained, in_memory = log_statistics["retained_bytes"], log_statistics["in_memory_bytes"]
     assert isinstance(retained, int) and isinstance(in_memory, int)
     assert in_memory <= 2_000 < retained
     town["c"].start()
@@ -267,10 +267,10 @@ def test_a_wiped_host_is_another_actor() -> None:
 
 def test_memory_acknowledgements_cost_the_actor_after_a_crash() -> None:
     town = ReplicaCluster("a", "b", "c")
-    told: list[int] = []
-    town["a"].replica.mark_volatile(lambda: told.append(1))
+    callbacks: list[int] = []
+    town["a"].replica.mark_volatile(lambda: callbacks.append(1))
     town.pass_time(0.1)
-    assert told == [1]
+    assert callbacks == [1]
     before = town["a"].replica.actor
     town["a"].put("k", 1)
     town.pass_time(0.1)

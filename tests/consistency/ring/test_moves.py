@@ -176,9 +176,9 @@ def test_a_host_that_cannot_leave_learns_what_blocks_it() -> None:
     cluster.write("d", key, "last")
     leaver.rebalancer.drain(lambda: None)
     cluster.run(1)
-    told = leaver.rebalancer.what_holds_up()
-    assert "host 'a' (out of reach) is not known to have the last update" in told
-    assert f"store 's', key {key!r}" in told
+    reason = leaver.rebalancer.what_holds_up()
+    assert "host 'a' (out of reach) is not known to have the last update" in reason
+    assert f"store 's', key {key!r}" in reason
 
 
 def test_a_host_that_cannot_leave_learns_which_host_accepts_nothing() -> None:
@@ -188,8 +188,8 @@ def test_a_host_that_cannot_leave_learns_which_host_accepts_nothing() -> None:
     cluster.hosts["b"].replica.full = True
     leaver.rebalancer.drain(lambda: None)
     cluster.run(10)
-    told = leaver.rebalancer.what_holds_up()
-    assert "host 'b' is not known to have store 's', key 'key-" in told
+    reason = leaver.rebalancer.what_holds_up()
+    assert "host 'b' is not known to have store 's', key 'key-" in reason
     cluster.hosts["b"].replica.full = False
     cluster.settle()
 

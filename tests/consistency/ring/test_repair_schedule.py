@@ -128,9 +128,9 @@ def earns_only_what_is_here(cluster: Cluster) -> bool:
         upto = a.replica.applied.get(replica.actor, 0)
         for key in cluster.written:
             entry = replica.export(STORE, key)
-            told = "a" in a.replica.to(key)
+            is_recipient = "a" in a.replica.to(key)
             covered = entry is not None and entry[1] == replica.actor and entry[2] <= upto
-            if told and covered and key not in mine:
+            if is_recipient and covered and key not in mine:
                 return False
     return True
 

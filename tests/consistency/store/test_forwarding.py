@@ -89,8 +89,8 @@ def forget_ring(host: Host) -> None:
     plane = host.stores.request_handler.plane
     plane.placement = None
     plane.ready = plane.replica.merger.whole = lambda partition, replicas: False
-    for told in plane.on_placement:
-        told()
+    for listener in plane.on_placement:
+        listener()
 
 
 async def test_an_owner_that_does_not_know_the_ring_yet_answers_once_it_does() -> None:

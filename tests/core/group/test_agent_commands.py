@@ -59,11 +59,11 @@ async def test_an_agent_starts_commits_moves_and_stops() -> None:
         with pytest.raises(Fenced, match="no longer exists"):
             await bindings.commit("cart:1", moved.epoch)
 
-        told = [await anext(watch) for _ in range(4)]
-        assert [(e.kind, e.value) for e in told] == [
+        events = [await anext(watch) for _ in range(4)]
+        assert [(e.kind, e.value) for e in events] == [
             *(("started", "b"), ("moved", "c"), ("updated", "c"), ("stopped", None)),
         ]
-        assert told[-1].meta == "enough" and told[-1].version == moved.epoch
+        assert events[-1].meta == "enough" and events[-1].version == moved.epoch
 
 
 async def test_every_no_has_its_error() -> None:

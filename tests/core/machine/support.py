@@ -67,8 +67,8 @@ def assert_owns(machine: Machine, rows: dict[str, list[Any]], owner: str) -> Non
 def assert_same_events(machine: Machine, model: AgentModel, downs_before: int) -> None:
     changes = [(name, plain(record), why) for name, record, why in machine.agent_changes]
     assert changes == model.changes
-    told = [down.seq for down in machine.agent_downs]
-    assert told == list(range(downs_before + 1, model.downs_ever + 1))
+    down_seqs = [down.seq for down in machine.agent_downs]
+    assert down_seqs == list(range(downs_before + 1, model.downs_ever + 1))
 
 
 def check_agents(machine_class: type[Machine], rng: Random, entries: int = 15) -> None:

@@ -84,8 +84,8 @@ def seen(harness, batches):
         applied = one.apply(one.applied_index + 1, 1 << 33, batches)
     except QuorateError as error:
         return repr(error)
-    told = one._fx.agent_messages
-    return codec.dumps([applied, one.entry_events, one.digest_at(one.applied_index), told])
+    message_keys = one._fx.agent_messages
+    return codec.dumps([applied, one.entry_events, one.digest_at(one.applied_index), message_keys])
 
 
 def compare(make, seeds):

@@ -58,24 +58,24 @@ def test_an_answer_to_another_incarnation_is_ignored(injected: bool) -> None:
     wire.b.read_index("a", lambda index, refusal: None)
     wire.b.submit("a", b"old", lambda refusal: None)
     wire.start_b(0 if injected else 1 << 40)
-    told: list[object] = []
-    wire.b.read_index("a", lambda index, refusal: told.append(index))
-    wire.b.submit("a", b"new", told.append)
+    replies: list[object] = []
+    wire.b.read_index("a", lambda index, refusal: replies.append(index))
+    wire.b.submit("a", b"new", replies.append)
     wire.node.points[0](5)
     wire.node.refuse[0](Refusal.NOT_LEADER)
-    assert told == ([5, Refusal.NOT_LEADER] if injected else [])
+    assert replies == ([5, Refusal.NOT_LEADER] if injected else [])
     wire.node.points[1](9)
-    assert told[-1] == (Refusal.NOT_LEADER if injected else 9)
+    assert replies[-1] == (Refusal.NOT_LEADER if injected else 9)
 
 
 def test_a_command_is_not_kept_once_it_can_no_longer_be_refused() -> None:
     """Its bytes would stay for as long as the leader does."""
-    wire, told = Wire(), list[object]()
-    wire.b.submit("a", b"first", told.append)
+    wire, replies = Wire(), list[object]()
+    wire.b.submit("a", b"first", replies.append)
     wire.b.forget_submits(wire.clock.monotonic() + SUBMIT_MAX_WAIT_S / 2)
-    wire.b.submit("a", b"second", told.append)
+    wire.b.submit("a", b"second", replies.append)
     wire.node.refuse[0](Refusal.NOT_LEADER)
-    assert told == [Refusal.NOT_LEADER]
+    assert replies == [Refusal.NOT_LEADER]
     wire.b.forget_submits(wire.clock.monotonic() + SUBMIT_MAX_WAIT_S)
     wire.node.refuse[1](Refusal.NOT_LEADER)
-    assert told == [Refusal.NOT_LEADER]
+    assert replies == [Refusal.NOT_LEADER]

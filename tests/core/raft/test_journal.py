@@ -63,10 +63,10 @@ class JournalHarness:
         self.journal = Journal(self.engine, cache_bytes_max=cache)
 
     def flush(self) -> Exception | None:
-        told: list[Exception | None] = []
-        assert self.journal.flush(told.append)
+        outcomes: list[Exception | None] = []
+        assert self.journal.flush(outcomes.append)
         self.steps.run()
-        return told[0]
+        return outcomes[0]
 
     def crash(self, policy: CrashPolicy) -> JournalHarness:
         return JournalHarness(self.rng.randrange(1 << 30), self.engine.crash(policy, self.rng))

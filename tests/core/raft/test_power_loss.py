@@ -40,10 +40,10 @@ class Opened:
         self.engine = LmdbEngine(folder, tables=tables, post=self.inbox.post, format_version=1)
 
     def wait(self, start: Callable[[Callable[[Exception | None], None]], object]) -> None:
-        told: list[Exception | None] = []
-        start(told.append)
-        self.inbox.run_until(lambda: bool(told))
-        assert told == [None]
+        outcomes: list[Exception | None] = []
+        start(outcomes.append)
+        self.inbox.run_until(lambda: bool(outcomes))
+        assert outcomes == [None]
 
 
 # --- the journal ---------------------------------------------------------------------------------

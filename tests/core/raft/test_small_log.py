@@ -25,10 +25,10 @@ class SmallLog:
         self.journal = Journal(self.bench.engine)
 
     def flush(self) -> Exception | None:
-        told: list[Exception | None] = []
-        assert self.journal.flush(told.append)
-        self.bench.run_until(lambda: bool(told))
-        return told[0]
+        outcomes: list[Exception | None] = []
+        assert self.journal.flush(outcomes.append)
+        self.bench.run_until(lambda: bool(outcomes))
+        return outcomes[0]
 
     def fill(self, entry_bytes: int) -> int:
         """Write entries until one does not fit: its index. It waits in memory from then on."""

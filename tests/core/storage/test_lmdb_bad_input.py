@@ -171,15 +171,15 @@ def test_a_second_engine_learns_which_process_holds_the_folder(tmp_path: Path) -
         "    print(type(error).__name__, error)\n"
     )
     root = Path(__file__).resolve().parents[3]
-    told = subprocess.run(
+    output = subprocess.run(
         [sys.executable, "-c", child, str(tmp_path / "db")],
         capture_output=True,
         text=True,
         check=True,
         env={**os.environ, "PYTHONPATH": str(root)},
     ).stdout
-    assert told.startswith("WrongDataFolder")
-    assert f"process {os.getpid()}" in told
+    assert output.startswith("WrongDataFolder")
+    assert f"process {os.getpid()}" in output
     bench.engine.close()
     lmdb_bench(tmp_path / "db").engine.close()
 

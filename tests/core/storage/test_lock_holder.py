@@ -38,14 +38,17 @@ def test_the_error_advises_stopping_a_live_holder(lock: Path) -> None:
 def test_a_dead_holder_is_named_as_dead_and_so_is_who_keeps_its_lock(lock: Path) -> None:
     has_open(lock, "71", "worker")
     has_open(lock, "72", "worker")
-    told = describe(lock, NOBODY)
-    assert f"process {NOBODY}, which used it, is dead" in told
-    assert told.endswith("stop process 71 (worker) and 72 (worker) first")
+    description = describe(lock, NOBODY)
+    assert f"process {NOBODY}, which used it, is dead" in description
+    assert description.endswith("stop process 71 (worker) and 72 (worker) first")
 
 
 def test_the_error_claims_nothing_about_an_invisible_holder(lock: Path) -> None:
-    told = describe(lock, NOBODY)
-    assert "is not visible here" in told and "a process that it started as another user" in told
+    description = describe(lock, NOBODY)
+    assert (
+        "is not visible here" in description
+        and "a process that it started as another user" in description
+    )
     assert "process unknown" in describe(lock, "")
     has_open(lock, "71", "someone")
     assert "process 71 (someone)" in describe(lock, "no number")

@@ -261,13 +261,13 @@ async def test_slow_strangers_are_few_and_soon_gone() -> None:
         await until(met, "an honest peer comes through")
         assert max(strangers) <= 10
         await until(lambda: b.statistics()["strangers"] == 0, "the deadline")
-        told: list[bytes] = []
+        replies: list[bytes] = []
         for reader, writer in slow:
             with suppress(OSError):
-                told.append(await reader.read())
+                replies.append(await reader.read())
             writer.transport.abort()
         # a connection that was never served receives nothing
-        reasons = [rest for rest in told if rest]
+        reasons = [rest for rest in replies if rest]
         assert reasons
         assert all(b"deadline" in rest or b"crowded" in rest for rest in reasons)
 

@@ -37,9 +37,9 @@ async def test_three_hosts_meet_and_messages_arrive_in_order() -> None:
 
 
 async def test_peer_metadata_is_known_before_the_peer_is_up_or_heard() -> None:
-    told = {"folder": "f1"}
+    metadata = {"folder": "f1"}
     order: list[object] = []
-    a = make("a", about=lambda: told)
+    a = make("a", about=lambda: metadata)
     b = make(
         "b",
         on_peer_about=lambda peer, about: order.append((peer, dict(about))),
@@ -52,8 +52,8 @@ async def test_peer_metadata_is_known_before_the_peer_is_up_or_heard() -> None:
         first = [order.index(what) for what in (("a", {"folder": "f1"}), "a", {"n": 1})]
         assert first[0] < min(first[1:])
         assert order.count(("a", {"folder": "f1"})) == 2  # once a connection
-        assert (dict(b.about("a")), a.about("b"), b.about("z")) == (told, {}, {})
-        told = {"folder": "f2"}
+        assert (dict(b.about("a")), a.about("b"), b.about("z")) == (metadata, {}, {})
+        metadata = {"folder": "f2"}
         a._links["b"].redial("a story")
         await until(lambda: b.about("a") == {"folder": "f2"}, "what it tells now")
 

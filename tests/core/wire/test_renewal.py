@@ -132,10 +132,10 @@ def test_the_log_warns_two_weeks_before_the_end_and_once_a_day(
     held = Certificates(files, host_id="a", clock=clock)
     warned_on: list[int] = []
     for hour in range(32 * 24):
-        told = len(caplog.messages)
+        logged_before = len(caplog.messages)
         held.on_tick()
         clock.now_s += 3600
-        warned_on += [hour // 24] * (len(caplog.messages) - told)
+        warned_on += [hour // 24] * (len(caplog.messages) - logged_before)
     assert warned_on == list(range(16, 32))
     assert str(files.cert) in caplog.messages[0]
     assert "in 13 days" in caplog.messages[0]

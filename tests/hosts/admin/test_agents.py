@@ -216,8 +216,8 @@ async def test_invalid_agent_requests_get_a_descriptive_error(
         aiohttp.ClientSession() as http,
         http.request(method, f"http://{address}{path}", json=body) as answer,
     ):
-        told = await answer.json()
-        assert (answer.status, bool(told["detail"])) == (status, True), told
+        problem = await answer.json()
+        assert (answer.status, bool(problem["detail"])) == (status, True), problem
 
 
 @ALL

@@ -60,13 +60,13 @@ class Tour:
         """`no`: the status of the refusal that is expected."""
         what, _, query = what.partition("?")
         method, path = what.split()
-        told, found = PAGE["paths"][path][method.lower()], list[str]()
+        documented, found = PAGE["paths"][path][method.lower()], list[str]()
         if body is not None:
-            found += faults(body, told["requestBody"]["content"][JSON]["schema"])
+            found += faults(body, documented["requestBody"]["content"][JSON]["schema"])
         url = self._url + PARAMETER.sub(lambda one: named.get(one[1], "x"), path)
         async with self._http.request(method, f"{url}?timeout=60&{query}", json=body) as answer:
             assert answer.status == no if no else answer.ok, (what, await answer.text())
-            response = told["responses"][str(answer.status)]
+            response = documented["responses"][str(answer.status)]
             response = PAGE["components"]["responses"]["Problem"] if no else response
             content = response["content"][answer.content_type]
             if answer.content_type == EVENTS:

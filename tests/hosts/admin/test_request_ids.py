@@ -101,16 +101,16 @@ async def test_a_mutating_request_can_be_resent_to_another_host() -> None:
                     letter = agents.dead_letters()[0].id
                 method, taken = methods[name]
                 assert "Idempotency-Key" in taken or name.endswith("keepalive")
-                key, told = {"Idempotency-Key": name}, list[str]()
+                key, bodies = {"Idempotency-Key": name}, list[str]()
                 for api in apis:
                     url = f"{api}/{path.format(lease=lease, letter=letter)}"
                     async with http.request(method, url, json=body, headers=key) as answer:
-                        told.append(repr(await answer.read()))
-                        assert answer.status < 300, f"{name}: {told}"
+                        bodies.append(repr(await answer.read()))
+                        assert answer.status < 300, f"{name}: {bodies}"
                         if name == "post_v1_leases":
                             lease = (await answer.json())["lease"]
                 if name == "post_v1_runs_id_cancel":
                     with pytest.raises(Cancelled):
                         await cluster.hosts["a"].runs.get("post_v1_runs")
                 of_the_host = any(part in name for part in TELLS_OF_THE_HOST)
-                assert told[0] == told[1] or of_the_host, name
+                assert bodies[0] == bodies[1] or of_the_host, name

@@ -20,11 +20,11 @@ class Waiter(quorate.Agent):
 
     kind = "deadlocks.Waiter"
 
-    told: asyncio.Event
+    released: asyncio.Event
     """State of the current scenario."""
 
-    async def ask_when_told(self, other: str, method: str) -> Any:
-        await self.told.wait()
+    async def ask_when_released(self, other: str, method: str) -> Any:
+        await self.released.wait()
         return await self.ask_now(other, method)
 
     async def ask_now(self, other: str, method: str) -> Any:
@@ -44,7 +44,7 @@ class Waiter(quorate.Agent):
 
 
 async def waiters(harness: AgentCluster, *at: str) -> list[Any]:
-    Waiter.told = asyncio.Event()
+    Waiter.released = asyncio.Event()
     for host in harness.hosts:
         host.agents.register(Waiter)
     a = harness.hosts[0].agents
@@ -56,12 +56,12 @@ async def waiters(harness: AgentCluster, *at: str) -> list[Any]:
 @pytest.mark.runner(fixture="harness")
 async def test_a_circle_is_found_behind_a_full_mailbox(harness: AgentCluster, at: str) -> None:
     one, two, crowd = await waiters(harness, "a", at, "b")
-    first = one.ask.ask_when_told(two.name, "answer")
+    first = one.ask.ask_when_released(two.name, "answer")
     others = [crowd.ask.ask_beside(one.name) for _ in range(200)]
     await asyncio.sleep(0.5)  # tidy-ok: virtual time
     second = two.ask.ask_now(one.name, "answer")
     await asyncio.sleep(0.5)  # tidy-ok: virtual time
-    Waiter.told.set()
+    Waiter.released.set()
     began = harness.loop.time()
     ends = await asyncio.gather(first, second, return_exceptions=True)
     assert sorted(map(type, ends), key=str) == sorted([CircularAsk, str], key=str), ends

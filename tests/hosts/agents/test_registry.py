@@ -134,8 +134,8 @@ async def test_a_watch_tells_of_starts_moves_and_ends_in_order(harness: AgentClu
         "updated",
         "stopped",
     ]
-    told = [(row["what"], row["host"]) for row in a.agents.history(name)]
-    assert told == [("started", "a"), ("moved", "b"), ("updated", "b"), ("stopped", "")]
+    history = [(row["what"], row["host"]) for row in a.agents.history(name)]
+    assert history == [("started", "a"), ("moved", "b"), ("updated", "b"), ("stopped", "")]
 
 
 async def test_a_history_costs_what_is_new_and_what_it_gives(

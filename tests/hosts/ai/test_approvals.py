@@ -94,7 +94,7 @@ def test_a_decision_that_was_not_confirmed_still_wins(monkeypatch):
     run_scenario(after_a_half_done_denial(monkeypatch))
 
 
-def test_injected_bug_the_loser_is_not_told(monkeypatch):
+def test_injected_bug_the_loser_is_not_notified(monkeypatch):
     async def mine(self, ask):
         return True
 

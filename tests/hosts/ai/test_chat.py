@@ -120,8 +120,8 @@ async def test_a_long_conversation_is_shortened_and_says_so(rule):
                 await chat.say("e" * 10)
             return
         await chat.say("e" * 10)
-        told = ["Our conversation so far, in short: in short"] * (rule == "summarise")
-        assert ASKED[-1] == [*told, "d" * 10, "re " + "d" * 10, "e" * 10]
+        summary = ["Our conversation so far, in short: in short"] * (rule == "summarise")
+        assert ASKED[-1] == [*summary, "d" * 10, "re " + "d" * 10, "e" * 10]
         history = await chat.history()
         assert len(history) == 11 and history[8].role == "note"
         assert history[8].text.startswith("The model gets messages 1 to 6")

@@ -203,8 +203,8 @@ def test_args_that_are_not_applied_are_reported_once(caplog):
             await pause(1)
 
     run_scenario(scenario())
-    told = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
-    assert told == ["instructions", "user"]
+    ignored = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
+    assert ignored == ["instructions", "user"]
 
 
 def test_args_are_checked_again_if_the_chat_did_not_exist(caplog):
@@ -218,5 +218,5 @@ def test_args_are_checked_again_if_the_chat_did_not_exist(caplog):
             await pause(1)
 
     run_scenario(scenario())
-    told = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
-    assert told == ["instructions"]
+    ignored = [one.args[1] for one in caplog.records if "were not applied" in one.getMessage()]
+    assert ignored == ["instructions"]

@@ -46,7 +46,7 @@ def test_every_model_is_checked_from_a_file(tmp_path: Path, capsys: Capture) -> 
             case = next(
                 c for c in (*LINEAR, *GRAPH, *WEAK) if c.model == model and c.verdict == verdict
             )
-            file = paper(tmp_path, *merge(*case.told))
+            file = paper(tmp_path, *merge(*case.calls))
             code = main(["check", file, "--model", model, *option_words(case)])
             out = capsys.readouterr().out
             assert code == CODES[verdict], out
@@ -71,7 +71,7 @@ def test_json_is_one_object(tmp_path: Path, capsys: Capture) -> None:
 
 def test_unknown_is_not_a_pass(tmp_path: Path, capsys: Capture) -> None:
     case = next(c for c in LINEAR if c.name == "the budget ran out")
-    file = paper(tmp_path, *merge(*case.told))
+    file = paper(tmp_path, *merge(*case.calls))
     assert main(["check", file, "--model", "register", "--steps", "50"]) == 3
     assert "not decided within" in capsys.readouterr().out
     assert main(["check", file, "--model", "register"]) == 1

@@ -45,8 +45,8 @@ async def together(one: Client) -> None:
     assert done.results[0][0].value == 100
 
 
-@pytest.mark.parametrize("told", [guards, together])
+@pytest.mark.parametrize("exercise", [guards, together])
 @scenario
-async def test_a_client_does_what_a_host_does(told) -> None:
+async def test_a_client_does_what_a_host_does(exercise) -> None:
     async with connected() as (_, client):
-        await told(client)
+        await exercise(client)

@@ -248,10 +248,10 @@ async def stores(one: Client) -> None:
 
 @pytest.mark.parametrize("side", [0, 1], ids=["host", "client"])
 @pytest.mark.parametrize(
-    "told", [keys, jobs, topics, holding, agents, owners, streams, runs, stores]
+    "exercise", [keys, jobs, topics, holding, agents, owners, streams, runs, stores]
 )
 @scenario
-async def test_a_client_does_what_a_host_does(told, side: int) -> None:
+async def test_a_client_does_what_a_host_does(exercise, side: int) -> None:
     async with connected() as both:
         assert isinstance(both[side], Client)
-        await told(both[side])
+        await exercise(both[side])

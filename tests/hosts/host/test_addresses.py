@@ -126,11 +126,11 @@ def test_an_added_address_is_authoritative_and_a_bootstrap_address_is_a_guess(
     tmp_path: Path,
 ) -> None:
     in_group = Configuration.of([Member("b", "two:1")])
-    for join, told in ((True, None), (False, "one:1")):
+    for join, advertised in ((True, None), (False, "one:1")):
         (tmp_path / str(join)).mkdir()
         own = OwnAddress("b", Settings(listen="one:1", join=join), tmp_path / str(join))
         assert own.moved_to(Configuration()) is None
-        assert own.moved_to(in_group) == told
+        assert own.moved_to(in_group) == advertised
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:0", "0.0.0.0:7401", "[::]:7401", "nowhere"])
@@ -171,12 +171,12 @@ async def test_a_group_of_one_that_listens_everywhere_is_never_found_at_every_ad
 ) -> None:
     tls = tls_of(tmp_path, "a")
     open_to_all: dict[str, Any] = {"listen": "0.0.0.0:0", "tls": tls, **FAST}
-    for told, host_name in (({}, "127.0.0.1"), ({"advertise": "a.example:0"}, "a.example")):
-        async with Host.open(tmp_path / "data", host_id="a", **open_to_all, **told) as host:
+    for advertised, host_name in (({}, "127.0.0.1"), ({"advertise": "a.example:0"}, "a.example")):
+        async with Host.open(tmp_path / "data", host_id="a", **open_to_all, **advertised) as host:
             await host.ready()
             port = host.address.rpartition(":")[2]
             where = f"{host_name}:{port}"
-            assert host.address == (where if told else f"0.0.0.0:{port}")
+            assert host.address == (where if advertised else f"0.0.0.0:{port}")
             while at(host) != {"a": where}:
                 await host.runtime.changes.wait()
 
@@ -220,14 +220,14 @@ def test_where_others_dial_a_host(tmp_path: Path) -> None:
 class Reached:
     """A mesh whose links are all up."""
 
-    def __init__(self, peers: dict[str, str], told: dict[str, dict[str, str]]) -> None:
-        self.peers, self._told = peers, told
+    def __init__(self, peers: dict[str, str], advertised: dict[str, dict[str, str]]) -> None:
+        self.peers, self._advertised = peers, advertised
 
     def is_up(self, peer: str) -> bool:
         return True
 
     def about(self, peer: str) -> dict[str, str]:
-        return self._told.get(peer, {})
+        return self._advertised.get(peer, {})
 
 
 def test_members_that_do_not_know_their_address_are_found_by_who_reaches_them() -> None:

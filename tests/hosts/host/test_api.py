@@ -96,12 +96,12 @@ async def test_an_answer_that_does_not_fit_says_whether_the_transaction_was_done
     for key in ("big/1", "big/2"):
         await a.kv.put(key, b"x" * 900_000)
     reads = (get("big/1"), get("big/2"))
-    with pytest.raises(LimitExceeded, match="big/2") as told:
+    with pytest.raises(LimitExceeded, match="big/2") as raised:
         await a.kv.txn(Then(put("beside", 1), *reads))
-    assert (told.value.outcome, await a.kv.get("beside")) == ("applied", 1)
-    with pytest.raises(LimitExceeded) as told:
+    assert (raised.value.outcome, await a.kv.get("beside")) == ("applied", 1)
+    with pytest.raises(LimitExceeded) as raised:
         await a.kv.txn(Then(*reads))
-    assert told.value.outcome == "not_applied"
+    assert raised.value.outcome == "not_applied"
 
 
 async def test_a_watch_on_another_host_sees_every_change_in_order_and_can_resume(

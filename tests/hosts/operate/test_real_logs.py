@@ -18,12 +18,14 @@ def test_the_command_writes_json_from_its_level_on(tmp_path, level):
     words = ["--id=a", f"--data={tmp_path / 'a'}", "--log-format=json", f"--log-level={level}"]
     host = HostProcess(words, tmp_path / "log")
     assert host.stop() == 0
-    told = {line.get("event"): line for line in map(json.loads, host.log.read_text().splitlines())}
+    logged = {
+        line.get("event"): line for line in map(json.loads, host.log.read_text().splitlines())
+    }
     if level == "error":
-        assert not told
+        assert not logged
     else:
-        assert told["host.started"]["address"] == host.ready["listen"]
-        assert told["host.stopped"]["level"] == "info"
+        assert logged["host.started"]["address"] == host.ready["listen"]
+        assert logged["host.stopped"]["level"] == "info"
 
 
 @scenario

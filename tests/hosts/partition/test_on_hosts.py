@@ -59,10 +59,10 @@ async def test_both_sides_report_a_partition_and_its_heal() -> None:
         lists = {host.id: host.store("lists", resolver="siblings") for host in (a, b, c)}
         for key in ("ann", "bob"):
             await carts["a"].put(key, 0, wait_for=3)
-        told = await whole([a, b, c])
+        baseline = await whole([a, b, c])
         cut(c, [a, b])
         minority, majority = await asyncio.gather(
-            *(event_of(host, "partitioned", told[host.id][0]) for host in (c, a))
+            *(event_of(host, "partitioned", baseline[host.id][0]) for host in (c, a))
         )
         assert (minority.status.state, minority.status.reaches_quorum) == ("isolated", False)
         assert (majority.peers, majority.status.state) == (("c",), "majority_side")
@@ -75,7 +75,7 @@ async def test_both_sides_report_a_partition_and_its_heal() -> None:
         await carts["c"].pn_counter("likes").increment(1)
         heal(c, [a, b])
         reports = await asyncio.gather(
-            *(h.partition.wait_report(told[h.id][1] + 1) for h in (a, c))
+            *(h.partition.wait_report(baseline[h.id][1] + 1) for h in (a, c))
         )
         for report in reports:
             assert report["outcome"] == "complete"
@@ -99,9 +99,9 @@ async def test_a_conflict_that_another_host_resolved_is_reported_with_its_winner
         a, b, c = cluster.hosts.values()
         carts = {host.id: host.store("carts") for host in (a, b, c)}
         await carts["a"].put("ann", 0, wait_for=3)
-        told = await whole([a, b, c])
+        baseline = await whole([a, b, c])
         cut(c, [a, b])
-        await asyncio.gather(*(event_of(h, "partitioned", told[h.id][0]) for h in (a, c)))
+        await asyncio.gather(*(event_of(h, "partitioned", baseline[h.id][0]) for h in (a, c)))
         first = "c" if last == "a" else "a"
         await carts[first].put("ann", f"from {first}")
         await carts[last].put("ann", f"from {last}")

@@ -33,7 +33,7 @@ class Stores:
     def __init__(self) -> None:
         self.at: dict[int, int] = {HERE: 0, FRIEND: 0, THERE: 0}
         self.keys: dict[tuple[str, str], tuple[str, dict[int, int]]] = {}
-        self.told: dict[int, int] = {}
+        self.peer_positions: dict[int, int] = {}
         self.caught = False
 
     def caught_up(self, peer: str, since: float) -> bool:
@@ -43,7 +43,7 @@ class Stores:
         return dict(self.at)
 
     def held_by(self, peer: str) -> dict[int, int]:
-        return self.told
+        return self.peer_positions
 
     def actors_of(self, hosts: frozenset[str]) -> frozenset[int]:
         return frozenset({"a": HERE, "b": FRIEND, "c": THERE}[host] for host in hosts)
@@ -198,7 +198,7 @@ async def test_updates_that_the_other_side_acknowledged_did_not_diverge(
 ) -> None:
     await world.wait(10)
     world.change("told", HERE)
-    world.stores.told = dict(world.stores.at)
+    world.stores.peer_positions = dict(world.stores.at)
     world.change("not told", HERE)
     await world.cut()
     world.up = True

@@ -20,7 +20,7 @@ class Scenario:
         self.to = dict.fromkeys((v for v in voters if v != "a"), True)
         self.back = dict(self.to)
         self.now = 0.0
-        self.told: list[PartitionEvent] = []
+        self.events: list[PartitionEvent] = []
 
     def cut(self, *peers: str, one_way: str = "") -> Scenario:
         for peer in peers:
@@ -37,26 +37,26 @@ class Scenario:
         for _ in range(round(seconds * 10)):
             self.now += 0.1
             links = Links(dict(self.to), dict(self.back), self.voters)
-            self.told += self.view.observe(links, self.now, 1000 + self.now)
+            self.events += self.view.observe(links, self.now, 1000 + self.now)
         return self
 
     @property
     def kinds(self) -> list[tuple[str, tuple[str, ...]]]:
-        return [(event.kind, event.peers) for event in self.told]
+        return [(event.kind, event.peers) for event in self.events]
 
 
 def test_a_reconnect_is_not_a_partition() -> None:
     scenario = Scenario().wait(1)
     for _ in range(20):
         scenario.cut("b").wait(0.3).heal("b").wait(0.3)
-    assert scenario.told == []
+    assert scenario.events == []
     assert scenario.view.status().state == "whole"
 
 
 def test_a_lasting_partition_is_reported_once_with_its_peers_and_time() -> None:
     scenario = Scenario().wait(1).cut("d", "e").wait(5)
     assert scenario.kinds == [("partitioned", ("d", "e"))]
-    event = scenario.told[0]
+    event = scenario.events[0]
     assert event.at == pytest.approx(1001.1)
     status = event.status
     assert (status.state, status.reaches_quorum) == ("majority_side", True)
@@ -86,8 +86,8 @@ def test_one_way_is_no_way_and_says_which() -> None:
 def test_a_heal_says_how_long_it_lasted() -> None:
     scenario = Scenario().wait(1).cut("d", "e").wait(10).heal("d").wait(2).heal("e").wait(2)
     assert scenario.kinds[1:] == [("healed", ("d",)), ("healed", ("e",))]
-    assert scenario.told[1].lasted_s == pytest.approx(10.5, abs=0.11)
-    assert [event.number for event in scenario.told] == [1, 2, 3]
+    assert scenario.events[1].lasted_s == pytest.approx(10.5, abs=0.11)
+    assert [event.number for event in scenario.events] == [1, 2, 3]
     assert scenario.view.status().state == "whole"
     assert scenario.view.status().since == pytest.approx(1000 + scenario.now, abs=2)
 

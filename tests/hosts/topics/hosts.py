@@ -16,7 +16,7 @@ class Order:
 def scenario(*classes, **settings):
     """Makes a test of `async def test(cluster, a, b, c)`; a leads."""
 
-    def make(told):
+    def make(test_body):
         async def whole():
             async with VirtualCluster.local(3, **FAST, **settings) as cluster:
                 leader = await cluster.leader()
@@ -25,7 +25,7 @@ def scenario(*classes, **settings):
                     for cls in classes:
                         host.agents.register(cls)
                         await host.agents.ready()
-                await told(cluster, *hosts)
+                await test_body(cluster, *hosts)
                 assert not [one for h in hosts for one in h.stores.problems if "topic maint" in one]
 
         return lambda: run_scenario(whole())

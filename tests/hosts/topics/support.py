@@ -24,6 +24,6 @@ async def run_for(seconds, *work):
     await asyncio.wait(tasks)
 
 
-async def is_told(watch):
+async def assert_compacted(watch):
     with pytest.raises(quorate.Compacted):
         await asyncio.wait_for(anext(watch), 10)

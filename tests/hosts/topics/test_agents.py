@@ -138,8 +138,12 @@ async def test_cluster_events_are_published_once_they_have_a_subscriber(cluster,
     heal(cluster)
     await pause(3)
     await b.members.remove(a.id)
-    told = [(m.subject, m.value.get("host") or m.value["reason"]) for m in await read(agents)]
-    assert told == [("agents.started", b.id), ("agents.moved", c.id), ("agents.stopped", "enough")]
+    events = [(m.subject, m.value.get("host") or m.value["reason"]) for m in await read(agents)]
+    assert events == [
+        ("agents.started", b.id),
+        ("agents.moved", c.id),
+        ("agents.stopped", "enough"),
+    ]
     assert [one.subject for one in await read(hosts)] == ["hosts.down", "hosts.up", "hosts.left"]
     of_a = [one.subject for one in await read(cuts) if one.host == a.id]
     assert (of_a[0], of_a[-1]) == ("partition.began", "partition.healed")

@@ -10,7 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import deletion, members, rows, unsequenced
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, run_on_hosts, scenario, values
-from tests.hosts.topics.support import is_told
+from tests.hosts.topics.support import assert_compacted
 
 
 def keys(host):
@@ -37,7 +37,7 @@ async def test_a_purge_keeps_options_groups_and_dead_letters(cluster, a, b, c):
         assert await topic.purge() == 1204
     await publish(topic, ["new"])
     for watch in (slow, c.topic("t").watch(group="g")):
-        await is_told(watch)
+        await assert_compacted(watch)
         assert await values(watch, 3) == ["new"]
     assert [one.message.value for one in await topic.dead_letters()] == ["dead"]
     assert (await a.topic("t").info())["ttl"] == 500
@@ -51,7 +51,7 @@ async def test_a_deleted_topic_leaves_nothing_and_can_be_created_again(cluster, 
     others = [key for key in keys(a) if "*t2" in key]
     with patch.object(deletion, "REMEMBERED_MS", 3000):
         assert [await c.topic("t").delete() for _ in range(2)] == [True, False]
-    await is_told(a.topic("t").watch(after=cursor))
+    await assert_compacted(a.topic("t").watch(after=cursor))
     await pause(5)
     assert keys(a) == others
     await publish(a.topic("t", messages_max=2), range(5))
@@ -143,7 +143,7 @@ async def test_a_deleted_group_notices_later_drops_unless_it_is_forgotten(cluste
     await topic.purge()
     await publish(topic, ["new"])
     await topic.forget("forgotten")
-    await is_told(watches[0])
+    await assert_compacted(watches[0])
     assert [await values(watch) for watch in watches] == [["new"], []]
 
 

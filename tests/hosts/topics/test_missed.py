@@ -8,7 +8,7 @@ from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.topics import Topics
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario, values
-from tests.hosts.topics.support import is_told
+from tests.hosts.topics.support import assert_compacted
 
 
 @scenario()
@@ -20,7 +20,7 @@ async def test_from_zero_by_count_size_and_age(cluster, a, b, c):
         await pause(4)
         kept = await values(topic.watch(after=0))
         for watch in watches:
-            await is_told(watch)
+            await assert_compacted(watch)
             assert await values(watch) == kept
         assert await values(topic.watch(after=0, group="late")) == kept and len(kept) < 9
 
@@ -32,7 +32,7 @@ async def test_a_new_group_at_an_old_cursor(cluster, a, b, c):
     await publish(topic, range(9))
     await pause(3)
     watch = topic.watch(group="g", after=cursor)
-    await is_told(watch)
+    await assert_compacted(watch)
     assert await values(watch) == [7, 8]
 
 
@@ -49,7 +49,7 @@ async def test_a_group_that_is_created_while_messages_are_dropped(cluster, a, b,
     with patch.object(Retention, "_tell_groups", slowly):
         await publish(b.topic("t", messages_max=2), range(9))
         await pause(5)
-    await is_told(watches[0])
+    await assert_compacted(watches[0])
 
 
 @scenario()
@@ -60,7 +60,7 @@ async def test_the_notice_outlives_a_consumer_that_stops_waiting(cluster, a, b, 
     await pause(3)
     assert await values(watch, 0.0001) == []
     await pause(1)
-    await is_told(c.topic("t").watch(group="g"))
+    await assert_compacted(c.topic("t").watch(group="g"))
 
 
 def test_injected_bug_zero_is_resolved_at_the_first_read(monkeypatch):

@@ -76,13 +76,13 @@ def test_injected_the_wait_in_the_mailbox_is_not_counted(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("late_until", "in_time", "told"), [(1, 0, [0]), (130, 0, [0, 60, 120, 180]), (130, 9, [])]
+    ("late_until", "in_time", "expected"), [(1, 0, [0]), (130, 0, [0, 60, 120, 180]), (130, 9, [])]
 )
-def test_a_missed_goal_is_reported_once_a_minute_until_it_is_met(late_until, in_time, told):
+def test_a_missed_goal_is_reported_once_a_minute_until_it_is_met(late_until, in_time, expected):
     timing = Timing(quorate.within(ms=200, ratio=0.9))
     window, found = Window(timing, timing.goal), []
     for second in range(300):
         for took_s in [0.2] * in_time + [0.201] * (second < late_until):
             timing.add(took_s, True)
         found += [second] * window.should_report(second)
-    assert found == told and window.shown()["met"]
+    assert found == expected and window.shown()["met"]

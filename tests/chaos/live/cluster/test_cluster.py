@@ -64,10 +64,10 @@ def alive(pid: int) -> bool:
 async def test_a_host_receives_its_settings(
     cluster: LabCluster, /, toxiproxy_binary: Path, tmp_path: Path
 ) -> None:
-    told_to = (await cluster.order("b", "settings"))["settings"]
-    assert told_to["workload"] == "mine" and told_to["plant"] == "P1"
-    assert told_to["incarnation"] == 1 and told_to["peers"] == ["a", "b", "c"]
-    host = told_to["host"]
+    received = (await cluster.order("b", "settings"))["settings"]
+    assert received["workload"] == "mine" and received["plant"] == "P1"
+    assert received["incarnation"] == 1 and received["peers"] == ["a", "b", "c"]
+    host = received["host"]
     assert host["host_id"] == "b" and host["heartbeat_s"] == 0.1
     assert host["listen"] == host["peers"]["b"] == cluster.addresses["b"]
     assert host["dial"] == {

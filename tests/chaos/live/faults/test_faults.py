@@ -32,8 +32,8 @@ def lived(name: str, cluster: FakeCluster, seed: int, hold_s: float = 4.0) -> Fa
 
     async def scenario() -> FaultEffect:
         scene, fault = scene_of(cluster, seed), fault_of(name)()
-        told = await fault.begin(scene)
-        assert set(told["hosts"]) <= set(cluster.hosts)
+        details = await fault.begin(scene)
+        assert set(details["hosts"]) <= set(cluster.hosts)
         await asyncio.sleep(hold_s)  # tidy-ok: virtual time
         shown = await fault.shown(scene)
         await fault.end(scene)

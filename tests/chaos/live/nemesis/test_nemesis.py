@@ -16,40 +16,40 @@ from quorate.core.errors import UsageError
 from tests.chaos.live.faults.fake import FakeCluster
 from tests.core.group.virtual import run_virtual
 
-Told = list[dict[str, Any]]
+Events = list[dict[str, Any]]
 
 
-def ran(name: str, cluster: FakeCluster, seconds: float = 30.0, seed: int = 1) -> Told:
-    told: Told = []
+def ran(name: str, cluster: FakeCluster, seconds: float = 30.0, seed: int = 1) -> Events:
+    events: Events = []
 
     async def scenario() -> None:
         loop = asyncio.get_running_loop()
-        nemesis = Nemesis(cluster, plan_of(name), Random(seed), told.append, now=loop.time)
+        nemesis = Nemesis(cluster, plan_of(name), Random(seed), events.append, now=loop.time)
         await nemesis.run(seconds)
         assert nemesis.current == ()
 
     run_virtual(scenario())
-    return told
+    return events
 
 
-def phases(told: Told) -> list[tuple[str, str]]:
-    return [(event["phase"], event["name"]) for event in told]
+def phases(events: Events) -> list[tuple[str, str]]:
+    return [(event["phase"], event["name"]) for event in events]
 
 
 def test_a_run_in_sequence() -> None:
     cluster = FakeCluster()
-    told = ran("halves,kill", cluster)
-    assert phases(told)[:4] == [
+    events = ran("halves,kill", cluster)
+    assert phases(events)[:4] == [
         ("begin", "halves"),
         ("end", "halves"),
         ("begin", "kill"),
         ("end", "kill"),
     ]
     assert cluster.as_new and cluster.diary[-1] == "heal"
-    begin, end = told[0], told[1]
+    begin, end = events[0], events[1]
     assert begin["k"] == "fault" and begin["pairs"] and begin["hosts"] is not None
     assert end["shown"] and 3.0 <= end["held_s"] <= 7.0 and end["t"] > begin["t"]
-    assert reasons_against(plan_of("halves,kill"), told) == []
+    assert reasons_against(plan_of("halves,kill"), events) == []
 
 
 def test_the_same_seed_does_the_same() -> None:
@@ -61,17 +61,17 @@ def test_the_same_seed_does_the_same() -> None:
 def test_every_pair_heals_and_shows(first: str) -> None:
     for second in sorted(set(FAULTS) - {"none"}):
         cluster = FakeCluster("abcde")
-        told = ran(f"{first}+{second}", cluster, 12.0)
+        events = ran(f"{first}+{second}", cluster, 12.0)
         assert cluster.as_new, f"{first}+{second} left something: {cluster.diary}"
-        begun = [event for event in told if event["phase"] == "begin"]
-        ended = [event for event in told if event["phase"] == "end"]
+        begun = [event for event in events if event["phase"] == "begin"]
+        ended = [event for event in events if event["phase"] == "end"]
         assert len(begun) == len(ended) > 0
 
 
 def test_a_pause_begins_last_and_ends_first() -> None:
     for seed in range(5):
-        told = phases(ran("pause+isolate", FakeCluster("abcde"), 8.0, seed))
-        assert told[0] == ("begin", "isolate") and told[2] == ("end", "pause")
+        events = phases(ran("pause+isolate", FakeCluster("abcde"), 8.0, seed))
+        assert events[0] == ("begin", "isolate") and events[2] == ("end", "pause")
 
 
 def test_the_nemesis_none_injects_no_fault() -> None:
@@ -85,8 +85,8 @@ def test_a_cancellation_in_the_middle_of_a_fault_heals_first() -> None:
         cluster = FakeCluster()
 
         async def scenario(name: str = name, cluster: FakeCluster = cluster) -> None:
-            loop, told = asyncio.get_running_loop(), list[dict[str, Any]]()
-            nemesis = Nemesis(cluster, plan_of(name), Random(3), told.append, now=loop.time)
+            loop, events = asyncio.get_running_loop(), list[dict[str, Any]]()
+            nemesis = Nemesis(cluster, plan_of(name), Random(3), events.append, now=loop.time)
             running = asyncio.ensure_future(nemesis.run(30.0))
             await asyncio.wait([running], timeout=2.0)
             running.cancel()
@@ -99,17 +99,17 @@ def test_a_cancellation_in_the_middle_of_a_fault_heals_first() -> None:
 
 
 def test_a_fault_that_did_nothing_makes_the_run_invalid() -> None:
-    told = ran("isolate", FakeCluster(deaf=True), 6.0)
-    [reason] = without_effect(told)
+    events = ran("isolate", FakeCluster(deaf=True), 6.0)
+    [reason] = without_effect(events)
     assert "isolate showed no effect" in reason and "0 of 4" in reason
 
 
 def test_a_run_without_a_fault_proves_nothing() -> None:
     cluster = FakeCluster()
     cluster.refuses.add("clock-jump")
-    told = ran("clock-jump", cluster, 6.0)
-    assert {phase for phase, _ in phases(told)} == {"skipped"} and cluster.as_new
-    [reason] = reasons_against(plan_of("clock-jump"), told)
+    events = ran("clock-jump", cluster, 6.0)
+    assert {phase for phase, _ in phases(events)} == {"skipped"} and cluster.as_new
+    [reason] = reasons_against(plan_of("clock-jump"), events)
     assert "no fault" in reason and "not now" in reason
 
 
