@@ -13,7 +13,7 @@ import shlex
 import sys
 from pathlib import Path
 
-from quorate.bench import estimate, plots, results_file, tradeoffs
+from quorate.bench import duration_estimate, plots, results_file, tradeoffs
 from quorate.bench.cases import QUESTIONS, TOGETHER, about_agents, measures, op_of
 from quorate.bench.plan import FULL, QUICK, Plan
 from quorate.bench.report.blocks import as_text
@@ -114,7 +114,7 @@ def _report(paths: list[Path], folder: Path) -> int:
     if not plots.available():
         print(plots.HOW_TO_INSTALL, file=sys.stderr)
         return 1
-    from quorate.bench.plots.write import write
+    from quorate.bench.plots.report_folder import write
 
     print("\n".join(write(results, folder)))
     return 0
@@ -173,7 +173,7 @@ def _estimated(plan: Plan, questions: list[str], systems: list[str]) -> str:
         if (agents and name in AGENT_SYSTEMS)
         or (name in SYSTEMS and any(measures(question, SYSTEMS[name]) for question in questions))
     ] or ["quorate"]
-    many = estimate.minutes(
+    many = duration_estimate.minutes(
         plan,
         questions,
         [name for name in systems if name in SYSTEMS],

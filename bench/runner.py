@@ -21,9 +21,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from pathlib import Path
 from typing import Any
 
-from quorate.bench import machine
+from quorate.bench import machine_info
 from quorate.bench.cases import QUESTIONS, about_agents, measures, op_of
-from quorate.bench.cases.base import Ask, Context
+from quorate.bench.cases.context import Ask, Context
 from quorate.bench.load.closed_loop import overhead_ns
 from quorate.bench.plan import Plan
 from quorate.bench.results_file import SCHEMA
@@ -60,7 +60,7 @@ async def run(
         "commit": _commit(),
         "began_at": time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(began)),
         "plan": dataclasses.asdict(plan),
-        "machine": machine.record(folder, min(machine.PROBE_S, plan.seconds)),
+        "machine": machine_info.record(folder, min(machine_info.PROBE_S, plan.seconds)),
         "overhead_ns": {},
         "systems": {},
         "results": {},
@@ -203,7 +203,11 @@ def data_home() -> Path:
     Syncs must reach a real disk.
     """
     temporary = Path(tempfile.gettempdir())
-    return Path.cwd() if machine.filesystem(temporary) in machine.MEMORY_FILESYSTEMS else temporary
+    return (
+        Path.cwd()
+        if machine_info.filesystem(temporary) in machine_info.MEMORY_FILESYSTEMS
+        else temporary
+    )
 
 
 def _commit() -> str | None:

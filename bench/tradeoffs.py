@@ -155,7 +155,7 @@ def _show(result: dict[str, Any], out: Path, echo: Callable[[str], None], *, as_
     echo(f"result: {out / NAME}.json")
     if plots.available():
         from quorate.bench.plots import style, tradeoff
-        from quorate.bench.plots.write import save
+        from quorate.bench.plots.report_folder import save
 
         figure = style.drawn(tradeoff.picture, result["results"])
         assert figure is not None

@@ -90,12 +90,12 @@ if TYPE_CHECKING:
     from quorate.core.group.guards.breaker import Breaker
     from quorate.core.group.guards.limit import Budget, Limit
     from quorate.core.group.holders import Holder
+    from quorate.core.group.id_sequences import Numbers
     from quorate.core.group.kv import KV, Deleted, Receipt, Record, TxnResult
     from quorate.core.group.leases import Lease
     from quorate.core.group.locks import Lock
     from quorate.core.group.mirror import Followed
-    from quorate.core.group.registry import Name, Registry
-    from quorate.core.group.sequences import Numbers
+    from quorate.core.group.name_registry import Name, Registry
     from quorate.core.group.txn import (
         Else,
         If,
@@ -225,11 +225,11 @@ _HOMES = {
     "quorate.core.group.guards.limit": ("Budget", "Limit"),
     "quorate.core.group.barriers": ("Barrier",),
     "quorate.core.group.holders": ("Holder",),
-    "quorate.core.group.sequences": ("Numbers",),
+    "quorate.core.group.id_sequences": ("Numbers",),
     "quorate.core.group.kv": ("KV", "Deleted", "Receipt", "Record", "TxnResult"),
     "quorate.core.group.leases": ("Lease",),
     "quorate.core.group.locks": ("Lock",),
-    "quorate.core.group.registry": ("Name", "Registry"),
+    "quorate.core.group.name_registry": ("Name", "Registry"),
     "quorate.core.group.txn": (
         "Else",
         "If",

@@ -5,7 +5,7 @@ Install the extra `ai` to use this module. See `docs/chat.md`.
 
 try:
     from quorate.hosts.ai.chat import Chat
-    from quorate.hosts.ai.durability import durable
+    from quorate.hosts.ai.durable_backend import durable
     from quorate.hosts.ai.events import (
         ApprovalDecision,
         ApprovalRequest,

@@ -26,9 +26,9 @@ from quorate.consistency.cache.options import CacheOptions
 from quorate.consistency.cache.options import Level as Level_
 from quorate.consistency.events.event import Event as Event_
 from quorate.consistency.events.event import Version
-from quorate.consistency.events.folds import FoldFunction
 from quorate.consistency.events.log import AppendReceipt, Place
 from quorate.consistency.events.log import Level as Level__
+from quorate.consistency.events.snapshot_policy import FoldFunction
 from quorate.consistency.store.conflicts import ConflictEntry
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.keyspace import Among
@@ -46,7 +46,7 @@ from quorate.core.group.kv import Level
 from quorate.core.group.kv_results import Deleted, Receipt, Record, TxnResult
 from quorate.core.group.lease_validity import Leased
 from quorate.core.group.mirror import Followed
-from quorate.core.group.registry import Name
+from quorate.core.group.name_registry import Name
 from quorate.core.group.txn import Else, If, Then
 from quorate.core.group.wait_queue import Kind
 from quorate.core.group.watch import Event

@@ -11,7 +11,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from quorate.chaos.virtual import cluster
-from quorate.core.group.versions import CommandVersions
+from quorate.core.group.command_versions import CommandVersions
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 """Settings of test clusters: elections in a fraction of a second."""

@@ -8,7 +8,7 @@ calls and a turn with a 100-byte strong write, in the same processes.
 from __future__ import annotations
 
 from quorate.bench.cases.agents_state import Case, ask_cases
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 
 OPS = {
     "strong turn": "strong",

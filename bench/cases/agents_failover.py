@@ -12,7 +12,7 @@ import asyncio
 import time
 from typing import Any
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.report.summary_stats import summary
 from quorate.bench.systems.agent_system import AgentSystem
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.report.summary_stats import summary
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.chaos.process.errors import ChildFailed

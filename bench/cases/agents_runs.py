@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from quorate.bench.cases.agents_calls import recorder
 from quorate.bench.cases.agents_state import Case
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.quorate_agents import AgentGroup

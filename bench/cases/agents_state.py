@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from quorate.bench.cases.agents_calls import cpu_us, recorder
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 
 AGENTS_PER_HOST = 1000
 

@@ -12,7 +12,7 @@ import shutil
 import time
 from typing import Any
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.quorate_kv import RaftGroup

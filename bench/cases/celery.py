@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.bench import paired
-from quorate.bench.cases.base import Context
+from quorate.bench import paired_ratios
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import summary_of
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.celery import Celery, CeleryOnQuorate
@@ -23,14 +23,16 @@ async def ask(context: Context) -> None:
         for callers, key in RATIOS.items():
             work = Work("job", callers, "leader", plan.burst_s, 0.0)
             sides = {name: partial(system.load, work) for name, system in systems.items()}
-            loads = await paired.alternate(sides, plan.pairs)
+            loads = await paired_ratios.alternate(sides, plan.pairs)
             for name, each in loads.items():
                 row = {"system": name, "case": "task", "in_flight": callers} | summary_of(each)
                 context.found.setdefault("celery", []).append(row)
                 context.echo(f"celery: {name}, {callers}: {row['ops_per_s']:,.0f}/s")
             if len(loads) == 2:
                 ours, theirs = loads[CeleryOnQuorate.name], loads[Celery.name]
-                context.figures[key] = paired.ratio(paired.rates(ours), paired.rates(theirs))
+                context.figures[key] = paired_ratios.ratio(
+                    paired_ratios.rates(ours), paired_ratios.rates(theirs)
+                )
         if isinstance(group := systems.get(CeleryOnQuorate.name), CeleryOnQuorate):
             work = Work("job", 1, "leader", plan.seconds, 0.0)
             counts = await group.counted(await group.leader(), partial(group.load, work))

@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.cases.levels import MANY
-from quorate.bench.cases.probes import BY_NAME, Call, at_all, probe_group
+from quorate.bench.cases.single_calls import BY_NAME, Call, at_all, probe_group
 from quorate.bench.report.summary_stats import median
 from quorate.bench.systems.quorate_stores import ProbeGroup
 from quorate.bench.workers.usage import folder_bytes, written_bytes

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.report.summary_stats import summary
 from quorate.bench.systems.quorate_kv import RaftGroup
 

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import psutil
 
 from quorate.bench.cases.agents_calls import cpu_us
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.report.summary_stats import median, spread_percent
 from quorate.bench.systems.quorate_growth import GrowthGroup

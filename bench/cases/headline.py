@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
-from quorate.bench import paired
+from quorate.bench import paired_ratios
 from quorate.bench.cases import agents_calls
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.cases.levels import KEYS, VALUE_BYTES
 from quorate.bench.load.closed_loop import Load, summary_of, together
 from quorate.bench.plan import Plan
@@ -66,13 +66,13 @@ ROUNDS: tuple[tuple[Case, ...], ...] = (
 )
 """The cases that alternate with each other. Those that are divided are neighbours."""
 RATIOS: dict[str, tuple[Case, Case, Callable[[Sequence[Load]], list[float]]]] = {
-    "write_vs_etcd": (PUT, ETCD_PUT, paired.latencies),
-    "writes_vs_etcd": (PUTS, ETCD_PUTS, paired.rates),
-    "job_vs_write": (JOB, PUT, paired.latencies),
-    "job_vs_redis": (JOB, REDIS_JOB, paired.latencies),
-    "jobs_vs_redis": (JOBS, REDIS_JOBS, paired.rates),
-    "jobs_vs_waitaof": (JOBS, WAITAOF_JOBS, paired.rates),
-    "publishes_vs_redis": (PUBLISHES, REDIS_PUBLISHES, paired.rates),
+    "write_vs_etcd": (PUT, ETCD_PUT, paired_ratios.latencies),
+    "writes_vs_etcd": (PUTS, ETCD_PUTS, paired_ratios.rates),
+    "job_vs_write": (JOB, PUT, paired_ratios.latencies),
+    "job_vs_redis": (JOB, REDIS_JOB, paired_ratios.latencies),
+    "jobs_vs_redis": (JOBS, REDIS_JOBS, paired_ratios.rates),
+    "jobs_vs_waitaof": (JOBS, WAITAOF_JOBS, paired_ratios.rates),
+    "publishes_vs_redis": (PUBLISHES, REDIS_PUBLISHES, paired_ratios.rates),
 }
 
 
@@ -135,7 +135,7 @@ async def _measure(plan: Plan, systems: dict[Case, System]) -> dict[Case, list[L
     if not alone and all(case.callers == 1 for case in systems):
         rounds *= 2  # these bursts are half as long
     sides = {case: partial(burst, system, case, seconds) for case, system in systems.items()}
-    return await paired.alternate(sides, rounds, warm_up=not alone)
+    return await paired_ratios.alternate(sides, rounds, warm_up=not alone)
 
 
 async def ask(context: Context) -> None:
@@ -181,4 +181,6 @@ def _record(context: Context, loads: dict[Case, list[Load]]) -> None:
         )
     for name, (above, below, figures) in RATIOS.items():
         if above in loads and below in loads:
-            context.figures[name] = paired.ratio(figures(loads[above]), figures(loads[below]))
+            context.figures[name] = paired_ratios.ratio(
+                figures(loads[above]), figures(loads[below])
+            )

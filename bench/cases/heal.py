@@ -11,7 +11,7 @@ import asyncio
 import time
 from functools import partial
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.report.summary_stats import summary
 from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.chaos.live.cluster.relay import RelayLinks

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.systems.base import Work
 from quorate.bench.workers.usage import cpu_s, memory_mb
 

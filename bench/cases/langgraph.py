@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from quorate.bench import paired
-from quorate.bench.cases.base import Context
+from quorate.bench import paired_ratios
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import summary_of
 from quorate.bench.systems.langgraph import KINDS, LangGraphClient, LangGraphPostgres
 
@@ -26,7 +26,7 @@ async def ask(context: Context) -> None:
                 name: partial(system.load_graphs, threads, plan.burst_s)
                 for name, system in systems.items()
             }
-            loads = await paired.alternate(sides, plan.pairs)
+            loads = await paired_ratios.alternate(sides, plan.pairs)
             for name, each in loads.items():
                 row = {"system": name, "case": case} | summary_of(each)
                 used_s, steps = sum(load.cpu_s for load in each), sum(load.ops for load in each)
@@ -35,7 +35,9 @@ async def ask(context: Context) -> None:
                 context.echo(f"{name}: {case}: {row['ops_per_s']:,.0f} steps/s")
             if {LangGraphClient.name, LangGraphPostgres.name} <= set(loads):
                 ours, theirs = loads[LangGraphClient.name], loads[LangGraphPostgres.name]
-                context.figures[key] = paired.ratio(paired.rates(ours), paired.rates(theirs))
+                context.figures[key] = paired_ratios.ratio(
+                    paired_ratios.rates(ours), paired_ratios.rates(theirs)
+                )
         if isinstance(client := systems.get(LangGraphClient.name), LangGraphClient):
             for key, blocking in (("step_entries", False), ("blocking_step_entries", True)):
                 load = partial(client.load_graphs, 1, plan.seconds, blocking=blocking)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorate.bench.cases.agents_calls import cpu_us, row
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.report.summary_stats import median
 from quorate.bench.systems.processes import HOSTS, run_load

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.report.lookup import divided
 from quorate.bench.systems.delays import DelayedLinks

@@ -11,9 +11,9 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
-from quorate.bench.cases.base import Context
-from quorate.bench.cases.probes import at_all, probe_group
-from quorate.bench.load.trials import Trial, together
+from quorate.bench.cases.context import Context
+from quorate.bench.cases.single_calls import at_all, probe_group
+from quorate.bench.load.sampled_calls import Trial, together
 from quorate.bench.systems.quorate_stores import ProbeGroup
 from quorate.chaos.live.cluster.relay import RelayLinks
 

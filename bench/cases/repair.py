@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.chaos.process.errors import ChildFailed
 

@@ -14,7 +14,7 @@ import asyncio
 import time
 from pathlib import Path
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.systems.quorate_kv import RaftGroup
 from quorate.chaos.process.child import Child, python_command
 from quorate.core.wire.port_allocator import free_addresses

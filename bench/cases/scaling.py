@@ -13,8 +13,8 @@ from functools import partial
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from quorate.bench import paired
-from quorate.bench.cases.base import Context
+from quorate.bench import paired_ratios
+from quorate.bench.cases.context import Context
 from quorate.chaos.process.child import Child, python_command
 
 SIMULATION_TIMEOUT_S = 1800.0
@@ -54,7 +54,7 @@ async def ask(context: Context) -> None:
             for size in chosen:
                 await _call(children[size], "prepare", operation=operation, bursts=rounds)
             sides = {size: partial(_call, children[size], "burst") for size in chosen}
-            _record(context, operation, await paired.alternate(sides, rounds, warm_up=False))
+            _record(context, operation, await paired_ratios.alternate(sides, rounds, warm_up=False))
             context.echo(f"scaling: {operation} measured")
 
 
@@ -68,7 +68,7 @@ def _record(
     for key, (divided, field, *sizes) in RATIOS.items():
         if divided == operation and all(size in bursts for size in sizes):
             above, below = ([burst[field] for burst in bursts[size]] for size in sizes)
-            context.figures[key] = paired.ratio(above, below)
+            context.figures[key] = paired_ratios.ratio(above, below)
 
 
 async def simulate(context: Context, measurement: str, **arguments: int) -> Any:

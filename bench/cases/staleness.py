@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
-from quorate.bench.cases.base import Context
-from quorate.bench.cases.probes import probe_group
+from quorate.bench.cases.context import Context
+from quorate.bench.cases.single_calls import probe_group
 from quorate.bench.load.staleness import Ages, Read, WriteTimes, ages
 from quorate.bench.report.summary_stats import median
 from quorate.bench.systems.processes import LOAD_GRACE_S

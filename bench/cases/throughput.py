@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.load.histogram import Histogram, merged
 from quorate.bench.systems.base import System, Where, Work

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.processes import HOSTS

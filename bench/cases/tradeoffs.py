@@ -16,13 +16,13 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.bench.cases import partition
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.cases.levels import MANY
-from quorate.bench.cases.probes import KEYS, probe_group
+from quorate.bench.cases.single_calls import KEYS, probe_group
 from quorate.bench.cases.staleness import Case, reading, writing
 from quorate.bench.load.closed_loop import Load, summary_of
+from quorate.bench.load.sampled_calls import Trial, together
 from quorate.bench.load.staleness import Ages, Read, WriteTimes, ages
-from quorate.bench.load.trials import Trial, together
 from quorate.bench.report.lookup import divided
 from quorate.bench.systems.quorate_stores import COVER_WITHIN_S, ProbeGroup
 from quorate.chaos.live.cluster.relay import RelayLinks

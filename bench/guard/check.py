@@ -23,7 +23,7 @@ from typing import Any, Literal, cast
 
 from quorate.bench.guard import celery_counts
 from quorate.bench.guard.count import count, python_version
-from quorate.bench.guard.operations import count_operations
+from quorate.bench.guard.operation_counts import count_operations
 from quorate.bench.report.blocks import Table
 from quorate.bench.report.columns import small
 from quorate.bench.results_file import NotWritten, WrongResult, put_in_place

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from types import CodeType, FrameType
 from typing import Any
 
-from quorate.bench.guard.group import CountedGroup
+from quorate.bench.guard.inprocess_group import CountedGroup
 from quorate.bench.guard.virtual_loop import VirtualLoop
 from quorate.core import codec
 

@@ -15,7 +15,7 @@ from typing import Any
 import uvloop
 from dbos import DBOS
 
-from quorate.bench.load.steps import STEPS, whole_runs
+from quorate.bench.load.durable_runs import STEPS, whole_runs
 from quorate.chaos.process.worker import Command, serve
 
 VALUE = os.urandom(100)

@@ -16,7 +16,7 @@ from typing import Any
 import aiohttp
 
 from quorate.bench.load.closed_loop import answer_load
-from quorate.bench.peers.dialects import DIALECTS, Request
+from quorate.bench.peers.http_dialects import DIALECTS, Request
 from quorate.chaos.process.worker import Command, serve
 from quorate.hosts.cli.loop import run as run_loop
 

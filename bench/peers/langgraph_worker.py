@@ -20,8 +20,8 @@ import uvloop
 
 import quorate
 import quorate.sync
-from quorate.bench.load.steps import STEPS, whole_runs
-from quorate.bench.workers.host import HostCommands
+from quorate.bench.load.durable_runs import STEPS, whole_runs
+from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import Command, serve
 
 POOL_CONNECTIONS = 16

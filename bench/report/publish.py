@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.bench import plots, results_file
-from quorate.bench.report import adapters, tradeoffs
+from quorate.bench.report import adapter_tables, tradeoffs
 from quorate.bench.report.blocks import Block, Prose, Table, as_markdown
 from quorate.bench.report.columns import number
 from quorate.bench.report.document import was_busy
@@ -118,8 +118,8 @@ PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
         "SETUP": _setup,
         "OPERATIONS": _of("headline", operations_blocks),
         "TARGETS": _of("figures", lambda figures: [targets_table(figures)]),
-        "LANGGRAPH": _of("langgraph", adapters.langgraph_blocks),
-        "CELERY": _of("celery", adapters.celery_blocks),
+        "LANGGRAPH": _of("langgraph", adapter_tables.langgraph_blocks),
+        "CELERY": _of("celery", adapter_tables.celery_blocks),
         "RECOVERY": _recovery,
         "OVERLOAD": _of("overload", overload_blocks),
     },

@@ -9,7 +9,7 @@ from typing import Any
 from quorate.bench.cases.agents_delivery import OPS
 from quorate.bench.cases.agents_runs import MANY, ONE, WRITE
 from quorate.bench.cases.topics import IN_FLIGHT
-from quorate.bench.report import adapters, tradeoffs
+from quorate.bench.report import adapter_tables, tradeoffs
 from quorate.bench.report.blocks import Block, Column, Heading, Lines, Row, Table
 from quorate.bench.report.columns import (
     CPU,
@@ -88,8 +88,8 @@ def sections(found: Results, systems: Systems) -> list[Block]:
         Lines(CALLS_NOTE if calls else ()),
         *section("agents_delivery", "What delivery costs", _delivery),
         *section("agents_runs", "Steps of runs", _steps),
-        *section("langgraph", "LangGraph", adapters.langgraph_blocks),
-        *section("celery", "Celery", adapters.celery_blocks),
+        *section("langgraph", "LangGraph", adapter_tables.langgraph_blocks),
+        *section("celery", "Celery", adapter_tables.celery_blocks),
         *section("agents_names", "Named agents", _names),
         Lines([*map(_move, found.get("agents_moves", ()))]),
         Lines([*map(_kill, failover.get("kills", ())), *map(_drain, failover.get("drains", ()))]),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from quorate.bench.paired import Figure
+from quorate.bench.paired_ratios import Figure
 from quorate.bench.report.blocks import Table
 from quorate.bench.report.columns import small
 

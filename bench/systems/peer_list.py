@@ -12,7 +12,7 @@ import subprocess
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
-from quorate.bench import machine
+from quorate.bench import machine_info
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems.agent_system import PythonPeer
@@ -47,7 +47,7 @@ def peers() -> list[PeerStatus]:
         found.append(_probe(name, kind))
         if name == "etcd":
             found.append(_etcd_driver())
-    found.append(PeerStatus("py-lmdb", "here", machine.library_version("lmdb") or "unknown"))
+    found.append(PeerStatus("py-lmdb", "here", machine_info.library_version("lmdb") or "unknown"))
     return found
 
 

@@ -24,7 +24,7 @@ class RaftGroup(System):
     name = "quorate"
     durable = "synced to disk by a majority"
     synced = True
-    command_set: ClassVar[str] = "host:HostCommands"
+    command_set: ClassVar[str] = "kv_commands:HostCommands"
     """The class in `bench/workers` whose commands the hosts accept."""
 
     checkout: Path | None = None

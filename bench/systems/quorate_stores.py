@@ -119,4 +119,4 @@ class StoreGroup(RaftGroup):
 class ProbeGroup(StoreGroup):
     """Hosts that also time individual calls."""
 
-    command_set: ClassVar[str] = "probes:ProbeCommands"
+    command_set: ClassVar[str] = "single_calls:ProbeCommands"

@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
-from quorate.bench import paired
+from quorate.bench import paired_ratios
 from quorate.bench.cases import headline
 from quorate.bench.plan import FULL
 from quorate.bench.report.blocks import Table
@@ -68,12 +68,12 @@ async def _start(stack: AsyncExitStack, tree: Path, name: str) -> Burst:
 
     async def load() -> dict[str, float]:
         done = await headline.burst(group, LOADS[name], FULL.burst_s)
-        return {CPU: done.cpu_s / done.calls, "p50": paired.latencies([done])[0]}
+        return {CPU: done.cpu_s / done.calls, "p50": paired_ratios.latencies([done])[0]}
 
     return load
 
 
-async def compare(baseline: Path, name: str, pairs: int) -> dict[str, paired.Figure]:
+async def compare(baseline: Path, name: str, pairs: int) -> dict[str, paired_ratios.Figure]:
     """Return the ratios of one case: the CPU time, and for a load also the median latency.
 
     Raises:
@@ -82,9 +82,9 @@ async def compare(baseline: Path, name: str, pairs: int) -> dict[str, paired.Fig
     async with AsyncExitStack() as stack:
         start = partial(_start, stack, name=name)
         sides = {"new": await start(CHECKOUT), "old": await start(baseline)}
-        new, old = (await paired.alternate(sides, pairs)).values()
+        new, old = (await paired_ratios.alternate(sides, pairs)).values()
     return {
-        field: paired.ratio([burst[field] for burst in new], [burst[field] for burst in old])
+        field: paired_ratios.ratio([burst[field] for burst in new], [burst[field] for burst in old])
         for field in new[0]
     }
 

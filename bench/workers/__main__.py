@@ -13,7 +13,7 @@ import sys
 from typing import Any
 
 import quorate
-from quorate.bench.workers.host import HostCommands
+from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import handlers_of, serve
 from quorate.hosts.cli.loop import run as run_loop
 

@@ -10,7 +10,7 @@ import os
 from typing import Any
 
 import quorate
-from quorate.bench.load.steps import STEPS
+from quorate.bench.load.durable_runs import STEPS
 
 IDLE_AFTER_S = 2.0
 VALUE_BYTES = 100

@@ -12,10 +12,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
-from quorate.bench.load.bursts import bursts
 from quorate.bench.load.closed_loop import Load, answer_load, call_each
 from quorate.bench.load.failover_calls import AgentProber
 from quorate.bench.load.histogram import Histogram
+from quorate.bench.load.nonyielding_calls import bursts
 from quorate.chaos.process.worker import Command
 
 Call = Callable[[int], Awaitable[Any]]

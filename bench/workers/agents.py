@@ -8,11 +8,11 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 import quorate
+from quorate.bench.load.durable_runs import STEPS, whole_runs
 from quorate.bench.load.failover_calls import FAILURES_SHOWN_MAX
-from quorate.bench.load.steps import STEPS, whole_runs
 from quorate.bench.workers import agent_classes as classes
 from quorate.bench.workers.agent_commands import AgentCommands, Call
-from quorate.bench.workers.host import HostCommands
+from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import Command
 
 START_TIMEOUT_S = 30.0

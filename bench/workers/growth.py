@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, ClassVar
 
-from quorate.bench.load.bursts import bursts
 from quorate.bench.load.closed_loop import call_each, closed_loop
+from quorate.bench.load.nonyielding_calls import bursts
 from quorate.bench.workers import agent_classes as classes
 from quorate.bench.workers.agents import AgentHostCommands
-from quorate.bench.workers.host import until_accepted
+from quorate.bench.workers.kv_commands import until_accepted
 from quorate.bench.workers.stores import StoreCommands, key_of
 from quorate.chaos.process.worker import Command
 

@@ -16,11 +16,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar
 
 import quorate
-from quorate.bench.load.bursts import bursts, cost_ns
 from quorate.bench.load.closed_loop import Load, answer_load
 from quorate.bench.load.histogram import Histogram
+from quorate.bench.load.nonyielding_calls import bursts, cost_ns
 from quorate.bench.load.open_loop import paced
-from quorate.bench.workers.host import HostCommands
+from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import Command
 from quorate.core import codec
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import answer_load
-from quorate.bench.workers.host import HostCommands
+from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import Command
 
 CALL_TIMEOUT_S = 60.0

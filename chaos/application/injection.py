@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from quorate.chaos.application.calls import Call, Role, observing
+from quorate.chaos.application.call_observer import Call, Role, observing
 from quorate.chaos.application.targeted_faults import AIMED, EARLY, OPENING, Aimed, Targeter
 from quorate.chaos.application.timeline import Timeline
 from quorate.chaos.patches import Change

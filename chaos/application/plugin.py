@@ -18,7 +18,7 @@ import pytest
 
 if TYPE_CHECKING:
     from quorate.chaos.application.replay import Result
-    from quorate.chaos.virtual.testing import VirtualRun
+    from quorate.chaos.virtual.cluster_fixture import VirtualRun
 
 SHRINK_S = 30.0
 SHRUNK_TESTS_MAX = 3

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from quorate.chaos.application.calls import Call, Role
+from quorate.chaos.application.call_observer import Call, Role
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.faults import cut

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from quorate.chaos.application.calls import Call
+from quorate.chaos.application.call_observer import Call
 
 SHOWN_LINES_MAX = 80
 NEARBY_LINES = 5

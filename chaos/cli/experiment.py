@@ -15,7 +15,7 @@ from quorate.chaos.experiment.examples import copy_example, examples
 from quorate.chaos.experiment.live import run_live
 from quorate.chaos.experiment.loader import SEED_BITS_MAX, load
 from quorate.chaos.experiment.parse_values import integer
-from quorate.chaos.experiment.source import ExperimentError
+from quorate.chaos.experiment.source_text import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo

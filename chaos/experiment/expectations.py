@@ -18,7 +18,7 @@ from typing import Final
 from quorate.chaos.experiment.model import Expectation, Experiment
 from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
 from quorate.chaos.report import units
-from quorate.chaos.report.faults import Fault, Frame, film
+from quorate.chaos.report.fault_spans import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
 from quorate.chaos.report.run_data import Call, RunData
 from quorate.consistency.check.verdict import Verdict, Word

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from quorate.chaos.experiment import parse_values
-from quorate.chaos.experiment.classes import agent_class
+from quorate.chaos.experiment.agent_loader import agent_class
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.parse_expectations import read_expectations
 from quorate.chaos.experiment.parse_operations import read_mix
 from quorate.chaos.experiment.parse_timeline import read_timeline
-from quorate.chaos.experiment.source import Place, Source
+from quorate.chaos.experiment.source_text import Place, Source
 from quorate.chaos.live.runner.options import HOSTS_MAX
 from quorate.core.errors import UsageError
 from quorate.hosts.runtime.wiring import raft_config_of

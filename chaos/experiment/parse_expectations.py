@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.model import Expectation, ExpectationKind, Operation, OperationKind
-from quorate.chaos.experiment.source import Source
+from quorate.chaos.experiment.source_text import Source
 from quorate.core.errors import UsageError
 
 EXPECTATIONS_MAX: Final = 100

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from quorate.chaos.experiment import parse_values
-from quorate.chaos.experiment.classes import agent_class, check_call
+from quorate.chaos.experiment.agent_loader import agent_class, check_call
 from quorate.chaos.experiment.model import READ_LEVELS, WRITE_LEVELS, Operation, OperationKind
-from quorate.chaos.experiment.source import Source
+from quorate.chaos.experiment.source_text import Source
 from quorate.core.errors import UsageError
 
 ENTRIES_MAX: Final = 32

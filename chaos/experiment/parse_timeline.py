@@ -10,7 +10,7 @@ from typing import Final, cast
 
 from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, ActionKind
-from quorate.chaos.experiment.source import Source
+from quorate.chaos.experiment.source_text import Source
 from quorate.core.errors import UsageError
 
 ACTIONS_MAX: Final = 1000

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.experiment import checks
-from quorate.chaos.experiment.classes import agent_class
+from quorate.chaos.experiment.agent_loader import agent_class
 from quorate.chaos.experiment.model import Operation
 from quorate.chaos.workloads.workload import Invoke, Workload
 from quorate.consistency.check.history import History

@@ -29,8 +29,8 @@ from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
-from quorate.hosts.agents.messaging.routes import HeldMessages
 from quorate.hosts.agents.messaging.routing import MessageRouter
+from quorate.hosts.agents.messaging.send_order import HeldMessages
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.due_queue import Delivery

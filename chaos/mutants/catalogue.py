@@ -43,11 +43,11 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     Args:
         subjects: Return only the bugs that these subjects must detect. Defaults to all subjects.
     """
-    from quorate.chaos.mutants import disasters, liveness, overload, simulated
+    from quorate.chaos.mutants import disasters, liveness, overload, simulator_patches
 
     return [
         mutant
-        for module in (*_MODULES, programs, simulated, disasters, liveness, overload)
+        for module in (*_MODULES, programs, simulator_patches, disasters, liveness, overload)
         for mutant in module.MUTANTS
         if mutant.subject and (not subjects or mutant.subject in subjects)
     ]

@@ -16,7 +16,7 @@ from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.core.machine.results import Result
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.job_service import Jobs
-from quorate.hosts.queues.reports import PutOptions, View
+from quorate.hosts.queues.worker_messages import PutOptions, View
 from quorate.hosts.queues.writes import Running, Writes
 from quorate.hosts.runtime import runtime
 

@@ -17,7 +17,7 @@ from quorate.hosts.agents.runs import execution, local_runs
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.rows import StepRow, stamped
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
-from quorate.hosts.model.stored_values import encoded
+from quorate.hosts.model.value_validation import encoded
 
 
 class LeaseIgnoringRunner(StepRunner):

@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.process import lines
+from quorate.chaos.process import json_lines
 from quorate.chaos.process.environment import child_environment
 from quorate.chaos.process.errors import ChildFailed
 from quorate.core.tasks import shield
@@ -107,7 +107,7 @@ class Child:
                 stdin=asyncio.subprocess.PIPE if protocol else asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.PIPE if protocol else errors,
                 stderr=errors,
-                limit=lines.LINE_BYTES_MAX,
+                limit=json_lines.LINE_BYTES_MAX,
                 env=child_environment(checkout),
                 cwd=checkout,
                 start_new_session=True,
@@ -162,7 +162,7 @@ class Child:
             return
         try:
             while line := await self._process.stdout.readline():
-                if (event := lines.decode(line)) is not None:  # libraries may print other text
+                if (event := json_lines.decode(line)) is not None:  # libraries may print other text
                     self._dispatch(event)
         finally:
             for future in (self._ready, *self._replies.values()):
@@ -200,7 +200,7 @@ class Child:
         """Send a command without waiting for the answer. Does nothing if the process has exited."""
         if self.alive and self._process.stdin is not None:
             with suppress(ConnectionError, RuntimeError):
-                self._process.stdin.write(lines.command(do, **fields))
+                self._process.stdin.write(json_lines.command(do, **fields))
 
     async def request(self, do: str, timeout_s: float = COMMAND_S, **fields: Any) -> Event:
         """Send a command and return the `answer` event, which may have `ok: false`.

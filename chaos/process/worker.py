@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from quorate.chaos.process import lines
+from quorate.chaos.process import json_lines
 from quorate.core.errors import QuorateError
 
 Command = dict[str, Any]
@@ -31,7 +31,7 @@ def write(line: bytes) -> None:
 
 def emit(kind: str, **fields: Any) -> None:
     """Send an event to the parent."""
-    write(lines.encode(kind, **fields))
+    write(json_lines.encode(kind, **fields))
 
 
 def handlers_of(command_set: object) -> dict[str, Handler]:
@@ -58,14 +58,14 @@ async def serve(
     Returns:
         The `stop` command, or an empty dict if the input ended.
     """
-    reader = asyncio.StreamReader(limit=lines.LINE_BYTES_MAX)
+    reader = asyncio.StreamReader(limit=json_lines.LINE_BYTES_MAX)
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     emit("ready", pid=os.getpid(), **ready)
     running: set[asyncio.Task[None]] = set()
     try:
         while line := await reader.readline():
-            command = lines.decode(line)
+            command = json_lines.decode(line)
             if command is None:
                 continue
             if command.get("do") == "stop":

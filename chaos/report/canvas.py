@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from quorate.chaos.report import units
-from quorate.chaos.report.faults import Fault
+from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.markup import Markup, clip, join, tag
 
 WIDE = 1040

@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.run_data import Call
+from quorate.chaos.report.time_buckets import Grid
 from quorate.core.histogram import percentile
 
 OPERATIONS_MAX = 6

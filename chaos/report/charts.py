@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping, Sequence
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
 from quorate.chaos.report.chart_data import Latency, Throughput
-from quorate.chaos.report.faults import Fault
-from quorate.chaos.report.grid import Grid
+from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.markup import Markup, join, number, tag, whole
+from quorate.chaos.report.time_buckets import Grid
 
 UP = 190
 DOWN = 34

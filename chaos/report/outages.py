@@ -20,7 +20,7 @@ from statistics import median
 from typing import Any, Literal
 
 from quorate.chaos.report import units
-from quorate.chaos.report.faults import Fault, film
+from quorate.chaos.report.fault_spans import Fault, film
 from quorate.chaos.report.run_data import Call, calls_of, faults_of
 from quorate.consistency.check.history import History
 

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Literal
 
 from quorate.chaos.report import outages, recovery, sections, tables
-from quorate.chaos.report.faults import Fault
-from quorate.chaos.report.grid import grid
-from quorate.chaos.report.lanes import examples
+from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.markup import Markup, join, raw, tag
 from quorate.chaos.report.parts import PATTERNS
 from quorate.chaos.report.run_data import RunData, read_folder
+from quorate.chaos.report.time_buckets import grid
+from quorate.chaos.report.timeline_layout import examples
 
 REPORT = "report.html"
 Scheme = Literal["", "light", "dark"]

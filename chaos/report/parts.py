@@ -9,8 +9,8 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 
 from quorate.chaos.report.canvas import NARROW, WIDE
-from quorate.chaos.report.grid import Grid
 from quorate.chaos.report.markup import Markup, clip, join, raw, tag, whole
+from quorate.chaos.report.time_buckets import Grid
 
 WORDS = ("held", "broken", "unknown", "invalid")
 SIGNS = {

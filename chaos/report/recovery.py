@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from quorate.chaos.report.chart_data import level_names, level_of, spread
-from quorate.chaos.report.faults import Fault, sides, state_of
+from quorate.chaos.report.fault_spans import Fault, sides, state_of
 from quorate.chaos.report.run_data import Call
 
 RATE_BACK_PERCENT = 80

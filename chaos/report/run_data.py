@@ -16,7 +16,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
 
-from quorate.chaos.report.faults import Fault, spans
+from quorate.chaos.report.fault_spans import Fault, spans
 from quorate.consistency.check import jsonl as history_lines
 from quorate.consistency.check.history import (
     Event,

@@ -10,15 +10,23 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from quorate.chaos.report import chart_data, charts, filmstrip, recovery, strips, timelines, units
-from quorate.chaos.report import faults as fault_facts
+from quorate.chaos.report import (
+    availability_strips,
+    chart_data,
+    charts,
+    network_diagrams,
+    recovery,
+    timelines,
+    units,
+)
+from quorate.chaos.report import fault_spans as fault_facts
 from quorate.chaos.report.canvas import style_of
-from quorate.chaos.report.grid import Grid, grid
-from quorate.chaos.report.lanes import Counterexample, MarkedOperation, lanes, window
 from quorate.chaos.report.markup import Markup, join, tag
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
 from quorate.chaos.report.parts import figure, folded, legend, table
 from quorate.chaos.report.run_data import Call, RunData
+from quorate.chaos.report.time_buckets import Grid, grid
+from quorate.chaos.report.timeline_layout import Counterexample, MarkedOperation, lanes, window
 
 BAND_WORDS = {
     "cut": "links cut",
@@ -45,9 +53,11 @@ def outage_section(record: RunData, services: Sequence[Service], cells: Grid) ->
         "outages",
         "Outages by consistency level",
         caption,
-        lambda width: strips.outage_chart(services, record.faults, record.end_s, width),
+        lambda width: availability_strips.outage_chart(
+            services, record.faults, record.end_s, width
+        ),
         legend=legend([*named, *_bands(record)]),
-        tips=(strips.outage_tips(services, cells), cells),
+        tips=(availability_strips.outage_tips(services, cells), cells),
         below=table(heads, rows, ["", *["n"] * (len(heads) - 1)]),
     )
 
@@ -136,13 +146,13 @@ def who_section(record: RunData, cells: Grid) -> Markup:
             f" Lowest availability: {worst[0]} · {worst[1]}, {units.percent(ok / max(1, of))} of "
             f"{units.many(of, 'call')}."
         )
-    if len(rows) > strips.ROWS_MAX:
-        caption += f" Drawn: {strips.ROWS_MAX} of {len(rows)} strips."
+    if len(rows) > availability_strips.ROWS_MAX:
+        caption += f" Drawn: {availability_strips.ROWS_MAX} of {len(rows)} strips."
     chart = figure(
         "who",
         "Availability by host",
         caption,
-        lambda width: strips.availability_chart(rows, cells, record.faults, width),
+        lambda width: availability_strips.availability_chart(rows, cells, record.faults, width),
         legend=legend(
             [
                 ("works", "acknowledged"),
@@ -151,7 +161,7 @@ def who_section(record: RunData, cells: Grid) -> Markup:
                 ("wait", "only waiting"),
             ]
         ),
-        tips=(strips.availability_tips(rows, cells), cells),
+        tips=(availability_strips.availability_tips(rows, cells), cells),
     )
     served = recovery.served(record.calls, record.faults, record.hosts, record.end_s)
     short = len(record.faults) > recovery.SERVED_FAULTS_MAX
@@ -200,11 +210,12 @@ def _served(served: Sequence[recovery.SideCalls], cut_short: bool) -> Markup:
 
 def network_section(record: RunData, cells: Grid) -> Markup:
     frames = fault_facts.film(record.faults, record.end_s)
-    shown = fault_facts.picked(frames, filmstrip.FRAMES_MAX)
-    pairs = strips.faulty_links(record.faults)
+    shown = fault_facts.picked(frames, network_diagrams.FRAMES_MAX)
+    pairs = availability_strips.faulty_links(record.faults)
     caption = (
         f"{units.many(len(record.faults), 'fault')} affected {units.many(len(pairs), 'link')} and "
-        f"{units.many(len(strips.faulty_hosts(record.faults)), 'host')}. There is one diagram per "
+        f"{units.many(len(availability_strips.faulty_hosts(record.faults)), 'host')}. "
+        "There is one diagram per "
         "change. Filled hosts are on the majority side. A dashed line with a cross is a cut "
         "link, and an arrow shows its direction."
     )
@@ -216,12 +227,12 @@ def network_section(record: RunData, cells: Grid) -> Markup:
         "section",
         tag("h2", "Network state over time", id="film-title"),
         tag("p", caption, id="film-alt", class_="alt"),
-        filmstrip.strip(shown, record.hosts),
+        network_diagrams.strip(shown, record.hosts),
         class_="card",
         id="film",
         aria_labelledby="film-title",
     )
-    if not pairs and not strips.faulty_hosts(record.faults):
+    if not pairs and not availability_strips.faulty_hosts(record.faults):
         return film
     lines = [
         f"Fault {fault.number}: {fault.label}, from {units.moment(fault.begin)} to "
@@ -229,14 +240,14 @@ def network_section(record: RunData, cells: Grid) -> Markup:
         for fault in record.faults[:12]
     ]
     words_ = ". ".join([*lines, "The row a → b shows the link from a to b."])
-    if len(pairs) > strips.LINKS_MAX:
-        words_ += f" Drawn: {strips.LINKS_MAX} of {len(pairs)} links."
+    if len(pairs) > availability_strips.LINKS_MAX:
+        words_ += f" Drawn: {availability_strips.LINKS_MAX} of {len(pairs)} links."
     chart = figure(
         "links",
         "Link and host faults over time",
         words_,
-        lambda width: strips.links_chart(record.faults, record.end_s, width),
-        tips=(strips.links_tips(record.faults, cells), cells),
+        lambda width: availability_strips.links_chart(record.faults, record.end_s, width),
+        tips=(availability_strips.links_tips(record.faults, cells), cells),
     )
     return join([film, chart])
 

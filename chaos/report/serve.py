@@ -16,7 +16,7 @@ from typing import Any, cast
 from aiohttp import web
 
 from quorate.chaos.live.runner.folder import running_lab
-from quorate.chaos.report import overview
+from quorate.chaos.report import run_list
 from quorate.chaos.report.page import REPORT, page
 from quorate.chaos.report.png import PNG
 from quorate.chaos.report.run_data import read_folder
@@ -94,7 +94,7 @@ class Pages:
 
     async def index(self, request: web.Request) -> web.Response:
         runs = await asyncio.to_thread(self._runs)
-        return _html(overview.index(runs, self._latest()))
+        return _html(run_list.index(runs, self._latest()))
 
     async def state(self, request: web.Request) -> web.Response:
         """Return the list of runs, which pages poll to detect changes."""
@@ -103,7 +103,7 @@ class Pages:
         return web.json_response({"latest": self._latest(), "runs": verdicts})
 
     async def latest(self, request: web.Request) -> web.Response:
-        return _html(overview.follower(self._latest()))
+        return _html(run_list.follower(self._latest()))
 
     async def report(self, request: web.Request) -> web.StreamResponse:
         """Serve the stored report, or render it if it is missing or outdated."""
@@ -150,9 +150,9 @@ class Pages:
             return link.resolve().name
         return next((path.name for path in self._folders()), "")
 
-    def _runs(self) -> list[overview.Run]:
+    def _runs(self) -> list[run_list.Run]:
         return [
-            overview.run_of(
+            run_list.run_of(
                 path.name, _run(path / "run.json"), running=running_lab(path) is not None
             )
             for path in self._folders()

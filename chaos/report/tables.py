@@ -11,13 +11,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
 from quorate.chaos.report import chart_data, recovery, units
-from quorate.chaos.report.faults import Fault
-from quorate.chaos.report.lanes import objects, verdicts_of
+from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.markup import Markup, clip, join, tag
 from quorate.chaos.report.outages import Service
 from quorate.chaos.report.parts import WORDS, chip, folded, sign, table
 from quorate.chaos.report.run_data import RunData
-from quorate.consistency.check.names import MODELS
+from quorate.chaos.report.timeline_layout import objects, verdicts_of
+from quorate.consistency.check.model_names import MODELS
 
 FAULT_ROWS_MAX = 80
 ANOMALIES_MAX = 12

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
-from quorate.chaos.report.faults import Fault
-from quorate.chaos.report.grid import Grid
-from quorate.chaos.report.lanes import Lane, MarkedOperation, Window, natural
+from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.markup import Markup, clip, tag
 from quorate.chaos.report.run_data import Call
+from quorate.chaos.report.time_buckets import Grid
+from quorate.chaos.report.timeline_layout import Lane, MarkedOperation, Window, natural
 
 LANE = 11
 DETAIL = 15

@@ -11,7 +11,12 @@ from quorate.chaos.virtual.coordination.subject import (
     SharingSubject,
 )
 from quorate.chaos.virtual.disasters.subject import DisastersSubject
-from quorate.chaos.virtual.features import JobsSubject, MessagesSubject, RunsSubject, TopicsSubject
+from quorate.chaos.virtual.feature_subjects import (
+    JobsSubject,
+    MessagesSubject,
+    RunsSubject,
+    TopicsSubject,
+)
 from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject

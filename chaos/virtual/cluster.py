@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.cleanup import GeneratorTracker
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
 from quorate.chaos.virtual.loop import Act, IncarnationLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
+from quorate.chaos.virtual.task_cleanup import GeneratorTracker
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, UsageError

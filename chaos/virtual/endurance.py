@@ -69,8 +69,8 @@ def short_histories() -> Generator[None]:
 
     with (
         patch.object(RaftConfig, "within", within),
-        patch("quorate.core.machine.events.EVENTS_RING_EVENTS", KEPT),
-        patch("quorate.core.machine.events.EVENTS_LUMP_REVISIONS", KEPT),
+        patch("quorate.core.machine.watch_history.EVENTS_RING_EVENTS", KEPT),
+        patch("quorate.core.machine.watch_history.EVENTS_LUMP_REVISIONS", KEPT),
         patch("quorate.hosts.agents.api.agents.PROXIES_KEPT", KEPT // 10),
         patch("quorate.hosts.agents.directory.directory.ENDED_RECORDS_MAX", KEPT // 10),
         patch("quorate.hosts.agents.ownership.ownership.REASONS_KEPT", KEPT // 10),

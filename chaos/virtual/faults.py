@@ -9,10 +9,10 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
+from quorate.chaos.virtual.disk_rollbacks import ROLLBACKS
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis
 from quorate.chaos.virtual.network import Link
-from quorate.chaos.virtual.rollbacks import ROLLBACKS
 
 # --- processes ------------------------------------------------------------------------------------
 

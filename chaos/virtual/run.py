@@ -8,13 +8,13 @@ from typing import Literal
 
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual import learners
+from quorate.chaos.virtual.disk_rollbacks import ROLLBACKS
 from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.membership import Operator
 from quorate.chaos.virtual.nemesis import Kind, Nemesis, OnDisk
 from quorate.chaos.virtual.options import Options
-from quorate.chaos.virtual.rollbacks import ROLLBACKS
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
 

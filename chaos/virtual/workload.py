@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.live.cluster import client as clients
 from quorate.chaos.live.cluster.client import Client
-from quorate.chaos.live.cluster.resource import Ledger, Resource
+from quorate.chaos.live.cluster.fenced_resource import Ledger, Resource
 from quorate.chaos.live.runner.options import FAST
 from quorate.chaos.live.runner.verdicts import acknowledged, ask
 from quorate.chaos.virtual.loop import where

@@ -23,7 +23,11 @@ from typing import Any, cast
 
 from quorate.consistency.check import sets_and_counters
 from quorate.consistency.check.history import History, Key, MalformedHistory, Operation
-from quorate.consistency.check.registers import check_feed, check_register, check_siblings
+from quorate.consistency.check.register_convergence import (
+    check_feed,
+    check_register,
+    check_siblings,
+)
 from quorate.consistency.check.sets_and_counters import elements, name
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from quorate.consistency.check import shrink, witness
+from quorate.consistency.check import reported_order, shrink
 from quorate.consistency.check.history import NEVER, History, Operation, cut
 from quorate.consistency.check.model import Compiled, Model
 from quorate.consistency.check.timeline import describe
@@ -58,7 +58,7 @@ def check(model: Model, history: History, steps_max: int = STEPS_MAX) -> Verdict
 
 def _check_part(model: Model, name: str, operations: list[Operation], so_far: _CheckResult) -> None:
     compiled = model.compile(operations)
-    witnessed = witness.check(compiled, so_far.steps_left)
+    witnessed = reported_order.check(compiled, so_far.steps_left)
     so_far.steps_left -= witnessed.steps
     if witnessed.word == "proved":
         so_far.proved += 1
@@ -89,7 +89,7 @@ def _lying(model: Model, operations: Sequence[Operation]) -> list[Operation]:
 
     def fails(kept: Sequence[Operation]) -> bool:
         compiled = model.compile(kept)
-        if witness.check(compiled, SHRINK_STEPS_MAX).word != "wrong":
+        if reported_order.check(compiled, SHRINK_STEPS_MAX).word != "wrong":
             return False
         found = search(compiled.calls(), compiled.initial, compiled.step, SHRINK_STEPS_MAX)
         return found.linearizable is True

@@ -1,4 +1,4 @@
-"""Runs a checker by the name of its model. To add a model, list it here and in `names.py`."""
+"""Runs a checker by the name of its model. To add a model, list it here and in `model_names.py`."""
 
 from __future__ import annotations
 

@@ -8,11 +8,16 @@ from __future__ import annotations
 from contextlib import aclosing, suppress
 from typing import Any
 
-from quorate.consistency.events import folds
+from quorate.consistency.events import snapshot_policy
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
-from quorate.consistency.events.folds import FoldFunction, Snapshot, SnapshotSchedule, Target
 from quorate.consistency.events.port import LogPort
 from quorate.consistency.events.reader import EventReadOptions, LogReader
+from quorate.consistency.events.snapshot_policy import (
+    FoldFunction,
+    Snapshot,
+    SnapshotSchedule,
+    Target,
+)
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Unreadable
 
@@ -42,7 +47,7 @@ class FoldRunner:
         start = codec.encode_value(initial)
         # Snapshots under "all" are from earlier releases and may hold an event ID twice.
         view = STRONG if how.strong else "distinct"
-        fold_id = folds.fold_id(fold, start, name=name, version=fold_version, view=view)
+        fold_id = snapshot_policy.fold_id(fold, start, name=name, version=fold_version, view=view)
         kept = await self._snapshots(fold_id, how)
         base = await self._best(kept, target, how)
         version: Version = {} if base is None else dict(base.version)
@@ -62,7 +67,7 @@ class FoldRunner:
                     last = None
         if last is not None and whole and pace.since_start >= self._every:
             made += self._snapshot(version, last, state)
-        await self._keep(fold_id, kept, made[-folds.SLOTS :])
+        await self._keep(fold_id, kept, made[-snapshot_policy.SLOTS :])
         return state
 
     def _leave_out(self, event: Event) -> bool:
@@ -78,16 +83,16 @@ class FoldRunner:
         return False
 
     def _snapshot(self, version: Version, last: Event, state: Any) -> list[Snapshot]:
-        data = folds.encoded_state(state)
+        data = snapshot_policy.encoded_state(state)
         self.counts["snapshots_not_kept"] += data is None
         return [] if data is None else [Snapshot(dict(version), last.order, data)]
 
     async def _snapshots(self, fold_id: str, how: EventReadOptions) -> list[Snapshot | None]:
         rows: list[Any] = []
-        for slot in range(folds.SLOTS):
+        for slot in range(snapshot_policy.SLOTS):
             key = self._keys.snapshot(fold_id, slot)
             rows.append(await self._port.fetch(key, "local", None, how.timeout))
-        return [folds.from_row(row) for row in rows]
+        return [snapshot_policy.from_row(row) for row in rows]
 
     async def _best(
         self, kept: list[Snapshot | None], target: Target, how: EventReadOptions
@@ -97,7 +102,7 @@ class FoldRunner:
         for one in known:
             if not await self._has(one.version, how):
                 continue
-            if folds.usable(one, target, await self._reading.following(one.version, how)):
+            if snapshot_policy.usable(one, target, await self._reading.following(one.version, how)):
                 return one
         return None
 
@@ -110,9 +115,9 @@ class FoldRunner:
 
     async def _keep(self, fold_id: str, kept: list[Snapshot | None], made: list[Snapshot]) -> None:
         for one in made:
-            slot = folds.slot_for(kept, one.events)
+            slot = snapshot_policy.slot_for(kept, one.events)
             kept[slot] = one
             key = self._keys.snapshot(fold_id, slot)
             with suppress(QuorateError):  # without the snapshot, the next rebuild only takes longer
-                await self._port.put(key, folds.to_row(one), {"consistency": "eventual"})
+                await self._port.put(key, snapshot_policy.to_row(one), {"consistency": "eventual"})
                 self.counts["snapshots_made"] += 1

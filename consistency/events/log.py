@@ -9,11 +9,11 @@ from typing import Any, Literal, NamedTuple
 from quorate.consistency.events import event as named
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.fold_runner import FoldRunner
-from quorate.consistency.events.folds import FoldFunction, Target
 from quorate.consistency.events.local_writer import LocalEventWriter
 from quorate.consistency.events.notifier import Notifier
 from quorate.consistency.events.port import LogPort
 from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
+from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing

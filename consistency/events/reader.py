@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_row
-from quorate.consistency.events.folds import Target
 from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.snapshot_policy import Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.core.errors import Unavailable
 

@@ -15,7 +15,6 @@ from quorate.consistency.replica.conflict_feed import ConflictFeed
 from quorate.consistency.replica.definitions import (
     ReplicaConfig,
 )
-from quorate.consistency.replica.exchange_states import ExchangeStates
 from quorate.consistency.replica.flusher import Done, FlushCheckpoint, Flusher
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.hooks import ReplicaHooks
@@ -25,13 +24,14 @@ from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import KeyStates
 from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
+from quorate.consistency.replica.log_resend import Rescans
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Send, UpdateSender, message
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.recovery import Recovery
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
-from quorate.consistency.replica.rescans import Rescans
+from quorate.consistency.replica.repair_merge import ExchangeStates
 from quorate.consistency.replica.states import Vector
 from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.ring.placement import Ring

@@ -34,11 +34,11 @@ from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.identity import ActorSelector, Identity
 from quorate.consistency.replica.large_updates import UpdateAssembler
+from quorate.consistency.replica.log_resend import Rescans
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import Send, UpdateSender, message
 from quorate.consistency.replica.progress import ReplicationProgress, Report
 from quorate.consistency.replica.redo_log import RedoLog
-from quorate.consistency.replica.rescans import Rescans
 from quorate.consistency.replica.states import Vector, joined, vector_from
 from quorate.core.clock import Scheduler
 from quorate.core.codec import Malformed

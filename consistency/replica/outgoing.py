@@ -22,8 +22,8 @@ from typing import Any
 
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.definitions import ReplicaConfig
+from quorate.consistency.replica.recipients import Routes
 from quorate.consistency.replica.redo_log import OwnRecord, RedoLog
-from quorate.consistency.replica.routes import Routes
 from quorate.consistency.replica.states import Vector
 from quorate.core.errors import CorruptStorage
 

@@ -18,12 +18,12 @@ from quorate.consistency.replica.definitions import (
     Conflict,
     StoreDef,
 )
-from quorate.consistency.replica.exchange_states import GONE
 from quorate.consistency.replica.key_states import STATE_TABLES
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.outgoing import HURRY_S, message
+from quorate.consistency.replica.recipients import Routes
 from quorate.consistency.replica.redo_log import LOG_TABLES
-from quorate.consistency.replica.routes import Routes
+from quorate.consistency.replica.repair_merge import GONE
 from quorate.consistency.replica.states import KeyState, Vector
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring
 from quorate.core.errors import ConfigError, Unavailable

@@ -16,7 +16,7 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
-from quorate.consistency.store.backlog import StoreBacklog
+from quorate.consistency.store.admission import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import LostKeys

@@ -15,7 +15,7 @@ from quorate.consistency.store.levels import OnPartition, UpdateLevel
 from quorate.consistency.store.merge_functions import Merger
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.views import View, view_of
+from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.core.errors import NoQuorum, Partitioned, UsageError, WrongType
 from quorate.core.retry import Retry

@@ -21,7 +21,7 @@ from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.views import View, seen_of, strong_view
+from quorate.consistency.store.visible_state import View, seen_of, strong_view
 from quorate.consistency.store.writes import CUT_OFF
 from quorate.core.errors import NotCommitted, StaleReplica, Unavailable, UsageError
 

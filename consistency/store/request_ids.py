@@ -4,7 +4,7 @@ An ID is a register in an internal store. It is written in the same batch as its
 same owners as the updated key. A host therefore has both or neither, and replication, rebalancing,
 repair and backups carry the ID along. A host that has not yet received the update applies a retry
 as a second update. The host that made an update deletes its ID when the caller releases it
-(`core/group/request_tracker.py`), or else after an hour.
+(`core/group/request_id_release.py`), or else after an hour.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, first_answer
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.views import View
+from quorate.consistency.store.visible_state import View
 from quorate.consistency.store.waits import NEVER
 from quorate.core import codec, errors
 from quorate.core.admission import FULL_RETRY_AFTER_S

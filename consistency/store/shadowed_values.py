@@ -11,7 +11,7 @@ from quorate.consistency.replica.merge import conflict_of, lost_entries
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, RegisterEntry, RegisterState
 from quorate.consistency.ring.placement import TOGETHER
-from quorate.consistency.store.views import View, hides_crdt
+from quorate.consistency.store.visible_state import View, hides_crdt
 from quorate.consistency.strong_plane import StrongPlane, StrongRecord
 from quorate.core.group.group import Group
 from quorate.core.machine.write_batch import STORE_PREFIX

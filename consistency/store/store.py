@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, Unpack, overload
 
-from quorate.consistency.cache.local import LocalLayer
-from quorate.consistency.cache.views import Layer, persistent, shared
+from quorate.consistency.cache.host_local_map import LocalLayer
+from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.logs import Logs
 from quorate.consistency.events.port import LogPort
@@ -30,7 +30,7 @@ from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import check_session, needs_check
-from quorate.consistency.store.views import siblings_error
+from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType

@@ -9,7 +9,7 @@ from typing import Final
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
-from quorate.consistency.store.views import NOTHING, REGISTER, View
+from quorate.consistency.store.visible_state import NOTHING, REGISTER, View
 from quorate.consistency.strong_plane import StrongRecord, StrongWrite
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, Unavailable, WrongType

@@ -26,8 +26,10 @@ from quorate.core.errors import (
 )
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
+from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
+from quorate.core.group.disk_full_results import RemoteResults
 from quorate.core.group.failure_rules import Failure
 from quorate.core.group.history_reader import SharedHistory
 from quorate.core.group.idempotency import HostIdempotentProposer
@@ -35,12 +37,10 @@ from quorate.core.group.large_values import HostLargeValues
 from quorate.core.group.loop_guard import LoopGuard, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
-from quorate.core.group.remote_results import RemoteResults
 from quorate.core.group.rpc import HEDGE, PeerRpc, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.transport import KEEPALIVE, check_timeout
-from quorate.core.group.versions import CommandVersions
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command

@@ -1,7 +1,7 @@
 """Makes commands idempotent with request IDs. An ID applies to one scope, such as a key.
 
 The ID is part of the command (`core/machine/request_ids.py`), so all attempts from all hosts are
-the same request. No such command is sent before all members support it (`versions.py`).
+the same request. No such command is sent before all members support it (`command_versions.py`).
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from quorate.core.errors import (
     SessionExpired,
     UsageError,
 )
-from quorate.core.group.request_tracker import FORGET_TIMEOUT_S, Forget, RequestTracker
+from quorate.core.group.command_versions import CommandVersions
+from quorate.core.group.request_id_release import FORGET_TIMEOUT_S, Forget, RequestTracker
 from quorate.core.group.submitter import Applied, Submitter
-from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES

@@ -14,6 +14,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values
 from quorate.core.group import txn as dsl
+from quorate.core.group.id_sequences import Numbers
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv_results import (
     Deleted,
@@ -29,7 +30,6 @@ from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.mirror import Followed, follow
 from quorate.core.group.namespaces import check_namespace, is_reserved
 from quorate.core.group.read_modify_write import change
-from quorate.core.group.sequences import Numbers
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl

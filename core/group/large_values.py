@@ -26,8 +26,8 @@ from quorate.core.errors import (
     Unreadable,
     UsageError,
 )
+from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.idempotency import IdempotentProposer, ProposalTransport
-from quorate.core.group.versions import CommandVersions
 from quorate.core.machine import commands, limits, ops, results
 from quorate.core.machine.commands import LARGE_VERSION, Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of

@@ -27,7 +27,7 @@ from typing import Any
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
-from quorate.core.group.backlog import WriteBacklog, flow_of
+from quorate.core.group.admission import WriteBacklog, flow_of
 from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,

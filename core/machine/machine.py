@@ -26,7 +26,6 @@ from quorate.core.machine.agents.ownership import AgentDeaths, AgentLinks, Agent
 from quorate.core.machine.checks import CHECKS, plain_puts
 from quorate.core.machine.commands import JOBS_VERSION, decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
-from quorate.core.machine.events import EventLog
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.table import JobTable
@@ -52,6 +51,7 @@ from quorate.core.machine.timekeeping import Timekeeping
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.txn import Transactions
+from quorate.core.machine.watch_history import EventLog
 from quorate.core.machine.write_batch import CLOSED, LeaseChange, WriteBatch
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
 

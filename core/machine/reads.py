@@ -18,7 +18,6 @@ from quorate.core.machine.commands import (
     TIME_VERSION,
 )
 from quorate.core.machine.digest import RollingDigest
-from quorate.core.machine.events import EventLog
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import chunk_keys
@@ -40,6 +39,7 @@ from quorate.core.machine.sessions import Sessions
 from quorate.core.machine.store import prefix_stop
 from quorate.core.machine.timekeeping import Timekeeping, TimeRecord
 from quorate.core.machine.tombstones import Tombstones
+from quorate.core.machine.watch_history import EventLog
 from quorate.core.machine.write_batch import WriteBatch
 from quorate.core.pagination import PAGE_BYTES_MAX, cut
 

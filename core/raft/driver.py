@@ -21,7 +21,6 @@ from quorate.core.raft.entries import batches_of
 from quorate.core.raft.forwarding import FORWARDED, Forwarder, OnReadPoint
 from quorate.core.raft.hooks import Hooks, Net
 from quorate.core.raft.journal import Journal
-from quorate.core.raft.lag import SLOW_SYNC_S, LagMonitor
 from quorate.core.raft.leadership_transfer import Done
 from quorate.core.raft.members import Change, Configuration
 from quorate.core.raft.messages import MalformedMessage, Message
@@ -29,6 +28,7 @@ from quorate.core.raft.node import RaftNode
 from quorate.core.raft.node_state import LEADER
 from quorate.core.raft.reads import ReadPoints
 from quorate.core.raft.reject_reasons import Refusal
+from quorate.core.raft.slow_member import SLOW_SYNC_S, LagMonitor
 from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender, SnapshotSweeper
 from quorate.core.raft.state import Snapshot
 from quorate.core.raft.state_adapter import StateAdapter

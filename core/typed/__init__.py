@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
 from quorate.core.typed import deserialize
-from quorate.core.typed.compare import Tolerance, difference
 from quorate.core.typed.compiler import Compiler
+from quorate.core.typed.round_trip import Tolerance, difference
 from quorate.core.typed.serialize import Inspect, flatten
 from quorate.core.typed.type_hints import Hint, Scope
 from quorate.core.value_checks import is_plain  # tidy-ok: it classifies values for the codec too

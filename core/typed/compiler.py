@@ -13,8 +13,8 @@ import msgspec
 from msgspec import inspect as shapes
 
 from quorate.core.typed import deserialize
-from quorate.core.typed.compare import ATOMS
 from quorate.core.typed.deserialize import Read
+from quorate.core.typed.round_trip import ATOMS
 from quorate.core.typed.type_hints import (
     Hint,
     Scope,

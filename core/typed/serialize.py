@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from quorate.core.typed import pydantic_support
-from quorate.core.typed.compare import ATOMS, Tolerance, difference
+from quorate.core.typed.round_trip import ATOMS, Tolerance, difference
 from quorate.core.value_checks import check_value, is_pydantic  # tidy-ok: what the codec accepts
 
 Inspect = Callable[[Any, Any], None]

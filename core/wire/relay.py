@@ -27,7 +27,7 @@ from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import LimitExceeded
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 
 RELAY: Final = "relay"
 """The type of relayed messages, and the handshake field that holds the host's incarnation."""

@@ -24,7 +24,7 @@ from key_value.aio.stores.base import (
 )
 
 import quorate
-from quorate.hosts.adapters.rows import (
+from quorate.hosts.adapters.kv_helpers import (
     TIMEOUT_S,
     TTL_S_MAX,
     TTL_S_MIN,

@@ -29,7 +29,14 @@ from agents.memory import (
 )
 
 import quorate
-from quorate.hosts.adapters.rows import TIMEOUT_S, TTL_S_MAX, Rows, check_ttl, segment, transactions
+from quorate.hosts.adapters.kv_helpers import (
+    TIMEOUT_S,
+    TTL_S_MAX,
+    Rows,
+    check_ttl,
+    segment,
+    transactions,
+)
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from aiohttp import web
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.admin.conditions import Tags, tags_of
+from quorate.hosts.admin.etag_preconditions import Tags, tags_of
 from quorate.hosts.api.operation import BINARY, EVENTS
 from quorate.hosts.host import Host
 

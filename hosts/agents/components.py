@@ -13,7 +13,7 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.api.remote import AgentRpc
+from quorate.hosts.agents.api.peer_requests import AgentRpc
 from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
@@ -38,12 +38,12 @@ from quorate.hosts.agents.ownership.ownership import Ownership
 from quorate.hosts.agents.partition.minority import Minority
 from quorate.hosts.agents.placement.placement import Placement, nothing_measured
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.agents.reminders.host import DeliveryHost
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.runs import proxy_interceptor
+from quorate.hosts.agents.runs.concurrency_slots import Admissions
 from quorate.hosts.agents.runs.index import RunIndex
-from quorate.hosts.agents.runs.key_admission import Admissions
 from quorate.hosts.agents.runs.local_runs import LocalRuns
 from quorate.hosts.agents.runs.retention import OrphanedRuns, RunCollector
 from quorate.hosts.agents.runs.runs import Runs

@@ -22,7 +22,7 @@ from pydantic_ai.toolsets import (
 )
 
 from quorate.core.errors import UsageError
-from quorate.hosts.ai.durability import is_recorded
+from quorate.hosts.ai.durable_backend import is_recorded
 from quorate.hosts.ai.toolsets import Tools, Toolset
 
 MARK: Final = "quorate.ask_first"

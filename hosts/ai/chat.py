@@ -30,18 +30,18 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent, AgentServices
-from quorate.hosts.agents.runs.result_notes import with_note
+from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
-from quorate.hosts.ai import durability, files
+from quorate.hosts.ai import durable_backend, files
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.context_trimming import Shortener
 from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
-from quorate.hosts.ai.draft import Draft, has_unknown_outcome
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
-from quorate.hosts.ai.replies import reply_reader
+from quorate.hosts.ai.partial_answer import Draft, has_unknown_outcome
+from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
 from quorate.hosts.ai.tools import AGAIN, CALL_S
@@ -286,9 +286,9 @@ class Chat(Agent):
             (reporter, draft, gate, shortener),
         )
         context = await self._context(conversation, chars, settings, shortener)
-        result = await durability.DurableAgent(
+        result = await durable_backend.DurableAgent(
             agent,
-            durability.TRIES,
+            durable_backend.TRIES,
             stream=True,
             budget=settings.budget,
             gate=gate,

@@ -29,7 +29,7 @@ from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.usage import RunUsage
 
 from quorate.core.errors import LimitExceeded
-from quorate.hosts.ai import durability, files
+from quorate.hosts.ai import durable_backend, files
 from quorate.hosts.ai.budget import never_fits
 from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip, clip_call
 from quorate.hosts.ai.settings import Settings
@@ -124,7 +124,9 @@ class Shortener(AbstractCapability[Any]):
             instructions=SUMMARISE.format(min(wanted, chars_max or wanted)),
             model_settings=model_settings,
         )
-        result = await durability.durable(writer, budget=settings.budget).run(text, usage=usage)
+        result = await durable_backend.durable(writer, budget=settings.budget).run(
+            text, usage=usage
+        )
         self.usage.incr(usage)
         return result.output[:chars_max]
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 from pydantic_core import from_json
 
 from quorate.core.errors import QuorateError, UsageError
-from quorate.hosts.agents.runs.result_notes import note_of, with_note
+from quorate.hosts.agents.runs.result_metadata import note_of, with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.values import Reply, Usage

@@ -12,7 +12,7 @@ from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Limit, Unanswered
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import Command, Operation
-from quorate.hosts.api.pages import Page, first_of
+from quorate.hosts.api.pagination import Page, first_of
 
 SECTION = "Host and cluster"
 

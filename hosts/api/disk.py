@@ -133,7 +133,7 @@ async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimi
     """Set the size of the history for the whole cluster."""
     from quorate.core import codec
     from quorate.core.machine import commands, results
-    from quorate.core.machine.events import LIMIT_KEY, LIMIT_NAMESPACE
+    from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE
 
     group, value = call.host.group, codec.dumps(request.bytes)
     if remedy := group.versions.why_not(commands.HISTORY_SIZE_VERSION):

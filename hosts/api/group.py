@@ -12,7 +12,7 @@ CLIENT_HANDLERS = "group"
 CLIENT_CALLS = (
     ClientCall("pulse"),
     ClientCall("health"),
-    ClientCall("group.identity", handler="identity:identity"),
+    ClientCall("group.identity", handler="group_identity:identity"),
     ClientCall("group.leader"),
     ClientCall("group.propose", writes=True),
     ClientCall("group.forget", role="operate"),

@@ -11,7 +11,7 @@ from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Limit
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import Command, Operation
-from quorate.hosts.api.pages import Page, first_of
+from quorate.hosts.api.pagination import Page, first_of
 
 SECTION = "Keys, names and locks"
 

@@ -26,7 +26,7 @@ from quorate.hosts.api.fields import (
 )
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import EVENTS, Argument, Command, Operation
-from quorate.hosts.api.pages import LIST_BYTES_MAX, Page, cursor, fitting
+from quorate.hosts.api.pagination import LIST_BYTES_MAX, Page, cursor, fitting
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -392,7 +392,7 @@ watch = Operation(
         Argument("--from-revision", metavar="N"),
         Argument("--count", type=int, metavar="N", help="stop after N events"),
         about="print every change under a prefix, resuming after failures",
-        run="follow:watch_keys",
+        run="watch:watch_keys",
     ),
     request=WatchKeys,
     http="streams:watch_keys",

@@ -10,7 +10,7 @@ from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LIST_ITEMS_MAX, Empty, Limit, Time, Value
 from quorate.hosts.api.formatting import store_tables
 from quorate.hosts.api.operation import Argument, Command, Operation
-from quorate.hosts.api.pages import fitting
+from quorate.hosts.api.pagination import fitting
 from quorate.hosts.api.stores import Resolved
 
 SECTION = "Host and cluster"

@@ -28,10 +28,10 @@ from quorate.hosts.api.fields import (
     Value,
 )
 from quorate.hosts.api.formatting import agent_tables, tables
-from quorate.hosts.api.formatting.terminal import word
+from quorate.hosts.api.formatting.escaping import word
 from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
-from quorate.hosts.api.pages import Page, cursor, first_of
+from quorate.hosts.api.pagination import Page, cursor, first_of
 
 if TYPE_CHECKING:
     from quorate.hosts.queues import job as handles

@@ -12,10 +12,10 @@ from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, LeaseId, Limit, Time, Value
 from quorate.hosts.api.formatting import agent_tables, tables
 from quorate.hosts.api.operation import Argument, Command, Operation
-from quorate.hosts.api.pages import Page, first_of
+from quorate.hosts.api.pagination import Page, first_of
 
 if TYPE_CHECKING:
-    from quorate.core.group import registry
+    from quorate.core.group import name_registry
     from quorate.core.machine.records import Claimant, ElectionRecord, LockRecord
 
 SECTION = "Keys, names and locks"
@@ -60,7 +60,7 @@ class Names(Page):
     names: list[Name]
 
 
-def _name(found: registry.Name) -> dict[str, Any]:
+def _name(found: name_registry.Name) -> dict[str, Any]:
     return {
         "name": found.name,
         "value": found.value,

@@ -29,10 +29,10 @@ from quorate.hosts.api.fields import (
     Word,
 )
 from quorate.hosts.api.formatting import agent_tables, run_timeline, tables
-from quorate.hosts.api.formatting.terminal import word
+from quorate.hosts.api.formatting.escaping import word
 from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
-from quorate.hosts.api.pages import Page, budget, cursor, first_of
+from quorate.hosts.api.pagination import Page, budget, cursor, first_of
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs import run as handles
@@ -356,7 +356,7 @@ watch = Operation(
         "run watch",
         "id",
         about="print a run's steps as they finish; exit code 1 if the run fails",
-        run="follow:watch_run",
+        run="watch:watch_run",
     ),
     about="Stream a run's steps as they finish.\n\nEach is a `step` event. The last is `end`.",
     request=FollowRun,
@@ -375,7 +375,7 @@ pieces = Operation(
         "run pieces",
         "id --channel",
         about="print the values that a run's steps emit; exit code 1 if the run fails",
-        run="follow:run_output",
+        run="watch:run_output",
     ),
     about=(
         "Stream the values that a run's steps emit.\n\n"

@@ -27,9 +27,9 @@ from quorate.hosts.api.fields import (
     Word,
 )
 from quorate.hosts.api.formatting import store_tables, tables
-from quorate.hosts.api.formatting.terminal import line
+from quorate.hosts.api.formatting.escaping import line
 from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
-from quorate.hosts.api.pages import LIST_BYTES_MAX, Page, first_of, fitting
+from quorate.hosts.api.pagination import LIST_BYTES_MAX, Page, first_of, fitting
 
 if TYPE_CHECKING:
     from quorate.consistency.store import store as handles
@@ -98,7 +98,7 @@ def _existing(host: Host, name: str) -> handles.Store:
 
 def _store(call: Call, request: OneStore) -> handles.Store:
     """Return an existing store, refusing quorate's internal ones."""
-    from quorate.consistency.store.internal import refuse_internal_store
+    from quorate.consistency.store.system_stores import refuse_internal_store
 
     refuse_internal_store(request.store)
     return _existing(call.host, request.store)

@@ -30,10 +30,10 @@ from quorate.hosts.api.fields import (
     Word,
 )
 from quorate.hosts.api.formatting import agent_tables, tables
-from quorate.hosts.api.formatting.terminal import line, word
+from quorate.hosts.api.formatting.escaping import line, word
 from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
-from quorate.hosts.api.pages import Page, first_of
+from quorate.hosts.api.pagination import Page, first_of
 
 if TYPE_CHECKING:
     from quorate.hosts.topics import dead_letters as letters
@@ -273,7 +273,7 @@ watch = Operation(
         Argument("--after", metavar="CURSOR"),
         Argument("--count", type=int, help="stop after this many messages"),
         about="print a topic's messages as they arrive",
-        run="follow:watch_topic",
+        run="watch:watch_topic",
     ),
     request=WatchTopic,
     http="streams:watch_topic",

@@ -17,7 +17,7 @@ from quorate.core.group.kv import record_of
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
-from quorate.hosts.agents.directory import overrides
+from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.backup.info import Recovery
 
 RING_KEY: Final = "ring"
@@ -63,7 +63,9 @@ def _own_all(ring: Ring) -> Command:
 
 def _apply(machine: Machine, index: int, term: int, edits: list[Command], session: int) -> None:
     # A drain relied on other hosts of the old group to take the agents.
-    undrains = [commands.delete(key, overrides.NAMESPACE) for key in overrides.drain_keys(machine)]
+    undrains = [
+        commands.delete(key, host_overrides.NAMESPACE) for key in host_overrides.drain_keys(machine)
+    ]
     batch = [commands.open_session(index - 1), *edits, *undrains, commands.close_session()]
     numbered = [(number, *command) for number, command in enumerate(batch, 1)]
     machine.apply(index, term, [commands.encode_batch(session, 0, numbered)])

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from quorate.consistency.replica.import_export import CopiedStates, Piece
 from quorate.core import codec
@@ -40,9 +40,6 @@ from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.backup.database_copies import Copies, Copy
 from quorate.hosts.stores.components import StoreHost
 from quorate.hosts.stores.stores import Stores
-
-if TYPE_CHECKING:
-    pass
 
 PREPARE, HOLD, RELEASE, COPY, ABOUT, STATES, CONFLICTS, PART, END = (
     f"backup.{name}"

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError, UsageError
-from quorate.hosts.api.formatting.terminal import echo, word
+from quorate.hosts.api.formatting.escaping import echo, word
 from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.recover import recover as recover_folder

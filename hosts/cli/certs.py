@@ -21,7 +21,7 @@ from quorate.core import platform
 from quorate.core.errors import UsageError
 from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
 from quorate.core.wire.x509 import certificates
-from quorate.hosts.api.formatting.terminal import echo, word
+from quorate.hosts.api.formatting.escaping import echo, word
 from quorate.hosts.settings.config import check_host_id
 
 try:

@@ -18,9 +18,9 @@ from importlib import import_module
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
-from quorate.hosts.api.formatting.terminal import echo, line
+from quorate.hosts.api.formatting.escaping import echo, line
+from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient, Problem
-from quorate.hosts.cli.paths import path
 from quorate.hosts.cli.standard_input import open_input, read_lines
 
 KIND: Final = "quorate.ai:Chat"

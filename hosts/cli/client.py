@@ -14,6 +14,8 @@ from contextlib import aclosing, asynccontextmanager
 from typing import Any, Self, cast
 
 from quorate.core.errors import UsageError
+from quorate.hosts.cli.api_urls import base
+from quorate.hosts.cli.api_urls import query as query_text
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.http_request import (
     SILENCE_S,
@@ -24,8 +26,6 @@ from quorate.hosts.cli.http_request import (
     unreachable,
 )
 from quorate.hosts.cli.http_request import Problem as Problem
-from quorate.hosts.cli.paths import base
-from quorate.hosts.cli.paths import query as query_text
 from quorate.hosts.settings.value_checks import refuse_credentials
 
 SLACK_S = 1.0

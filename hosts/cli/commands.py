@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api import table
-from quorate.hosts.api.formatting.terminal import echo
-from quorate.hosts.cli.paths import segment
+from quorate.hosts.api.formatting.escaping import echo
+from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
 
 if TYPE_CHECKING:

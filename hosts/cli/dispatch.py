@@ -6,7 +6,7 @@ import argparse
 import json
 import os
 
-from quorate.hosts.api.formatting.terminal import echo
+from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import commands
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT

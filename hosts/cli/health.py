@@ -14,10 +14,10 @@ from typing import Any
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.terminal import echo
+from quorate.hosts.api.formatting.escaping import echo
+from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.client import AdminClient, Problem
-from quorate.hosts.cli.paths import segment
 from quorate.hosts.health.diagnosis import LEVELS
 
 ASK_AGAIN_S = 0.5

@@ -14,7 +14,7 @@ import logging
 import os
 from contextlib import suppress
 
-from quorate.hosts.api.formatting.terminal import echo
+from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import logs
 from quorate.hosts.cli.settings import gather, secret_files
 from quorate.hosts.datadir.permissions import name_open_files

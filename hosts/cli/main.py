@@ -16,7 +16,7 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.version import VERSION
 from quorate.hosts.admin.problems import problem as problem_of
 from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.terminal import echo
+from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import blocking
 from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
@@ -78,9 +78,9 @@ async def _command(args: argparse.Namespace) -> int:
 
         return certs.run(args)
     if args.command == "check":
-        from quorate.hosts.cli import check
+        from quorate.hosts.cli import history_check
 
-        return check.run(args)
+        return history_check.run(args)
     if args.command in ("restore", "recover"):
         from quorate.hosts.cli import backup
 

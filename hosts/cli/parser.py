@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from functools import cache, partial
 from typing import Any, NoReturn
 
-from quorate.consistency.check.names import MODELS
+from quorate.consistency.check.model_names import MODELS
 from quorate.core.errors import ConfigError
 from quorate.hosts.api import table
 from quorate.hosts.cli import (

@@ -16,9 +16,9 @@ from quorate.core.pagination import Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
-from quorate.hosts.agents.api.blueprint import START_S, Blueprint
 from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages, fill, filter_of
+from quorate.hosts.agents.api.start_plans import START_S, Blueprint
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter

@@ -18,7 +18,7 @@ from quorate.core.errors import Overloaded, QuorateError, Unavailable
 from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
-from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.guaranteed_tells import (

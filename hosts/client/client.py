@@ -20,7 +20,7 @@ from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
-from quorate.core.group.registry import Registry
+from quorate.core.group.name_registry import Registry
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield

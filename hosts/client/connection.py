@@ -38,7 +38,7 @@ from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait
 from quorate.hosts.client import frames
-from quorate.hosts.client.backlog import SendBacklog, work_of
+from quorate.hosts.client.admission import SendBacklog, work_of
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.values import pack, unpack
@@ -442,7 +442,7 @@ class ClusterLink:
         self.closed, self.connection = True, None
         for exchange in list(self._open.values()):
             exchange.break_off("the client is closed", Stopped)
-        await cancel_and_wait(list(self._tasks))
+        await cancel_and_wait(self._tasks)
         await self._dialler.close()
 
     def statistics(self) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.handler_runner import GRACE_S
-from quorate.hosts.queues.reports import CALL_S
+from quorate.hosts.queues.worker_messages import CALL_S
 from quorate.hosts.queues.workers import SUSPECT_POLL_S
 from quorate.hosts.topics import remote_groups, rows
 from quorate.hosts.topics.consumers import Consumers, Process, hand_back_all

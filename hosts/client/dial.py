@@ -34,7 +34,7 @@ from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.outbound import look_up, prepare
 from quorate.hosts.client import frames
-from quorate.hosts.client.rejected_hosts import RejectedHosts
+from quorate.hosts.client.auth_failures import RejectedHosts
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from quorate.consistency.store.store import Store
     from quorate.core.group.kv import KV
     from quorate.core.group.leases import Leases
-    from quorate.core.group.registry import Registry
+    from quorate.core.group.name_registry import Registry
     from quorate.core.retry import Retry
     from quorate.core.typed import V
     from quorate.hosts.agents.api.agents import Agents

@@ -29,7 +29,7 @@ from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, Turn, View, put_outcome
+from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome
 from quorate.hosts.queues.workers import Workers
 
 log = logging.getLogger("quorate.queues")

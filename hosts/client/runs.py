@@ -16,7 +16,7 @@ from quorate.core.pagination import LocalPages, Page, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
-from quorate.hosts.agents.runs.result_notes import read_result, with_note
+from quorate.hosts.agents.runs.result_metadata import read_result, with_note
 from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (
@@ -34,7 +34,7 @@ from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.stored_values import check_id
+from quorate.hosts.model.value_validation import check_id
 
 R = TypeVar("R")
 Heard = dict[str, Any] | NotFound | None

@@ -16,7 +16,7 @@ from quorate.core.errors import UsageError
 from quorate.core.group.group import ID_BITS
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
-from quorate.core.group.request_tracker import FORGET_TIMEOUT_S
+from quorate.core.group.request_id_release import FORGET_TIMEOUT_S
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import check_timeout
 from quorate.core.group.wait_queue import ClaimId, ClaimLease

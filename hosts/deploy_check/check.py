@@ -12,8 +12,8 @@ from quorate.hosts.agents.directory.hosts import needed_version
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.runs.dry_run import dry_run
 from quorate.hosts.agents.runs.rows import RunRow
-from quorate.hosts.deploy_check.offline import NeedsCluster, OfflineActivation
-from quorate.hosts.deploy_check.snapshot import Snapshot
+from quorate.hosts.deploy_check.backup_runs import Snapshot
+from quorate.hosts.deploy_check.offline_agent import NeedsCluster, OfflineActivation
 from quorate.hosts.model.classes import AgentBaseTypes, AgentClass, Classes
 
 REPLAY_TIMEOUT_S: Final = 30.0

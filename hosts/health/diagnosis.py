@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO
-from quorate.core.raft.lag import SLOW_SYNC_S
+from quorate.core.raft.slow_member import SLOW_SYNC_S
 from quorate.hosts.partition.view import HEARD_S, is_heard
 
 # --------------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from typing import Any, Final
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
-from quorate.core.raft.lag import SLOW_DISK
+from quorate.core.raft.slow_member import SLOW_DISK
 from quorate.hosts.health.status import latencies_of
 from quorate.hosts.model.context import Probe
 from quorate.hosts.runtime.runtime import Runtime

@@ -19,7 +19,7 @@ from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
 from quorate.core.storage.permissions import new_file
 from quorate.core.wire import address as addresses
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.datadir import folder as folders
 from quorate.hosts.settings.config import Settings

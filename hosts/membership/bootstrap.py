@@ -23,7 +23,7 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal_records import BASE_INDEX
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.wire.limits import Lane
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 from quorate.hosts.datadir.diverged import has_quarantined
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.logs.reporter import listed

@@ -27,7 +27,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
-from quorate.hosts.agents.directory import overrides
+from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.membership.addresses import check_dialled
 from quorate.hosts.membership.client_redirect import ClientRedirector
 from quorate.hosts.runtime.runtime import Runtime
@@ -142,7 +142,7 @@ class Members:
                 joins = "learner" if role == "learner" else "staging"
                 self._group.versions.rejected.pop(host_id, None)
                 # A host that removed itself could no longer delete its overrides.
-                await overrides.prune(self._group, self._runtime.configuration.ids, left_s)
+                await host_overrides.prune(self._group, self._runtime.configuration.ids, left_s)
                 await self._change(Change("add", host_id, address, joins), left_s)
             left_s = until - asyncio.get_running_loop().time()
             try:
@@ -237,7 +237,7 @@ class Members:
                 if host_id != self._me:
                     with suppress(QuorateError):  # the next `add` deletes what is left
                         members = self._runtime.configuration.ids - {host_id}
-                        await overrides.prune(self._group, members, max(0.0, until - now()))
+                        await host_overrides.prune(self._group, members, max(0.0, until - now()))
 
         await self._again(attempt, {"timeout": timeout, "request_id": request_id, "retry": retry})
 

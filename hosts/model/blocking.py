@@ -1,4 +1,4 @@
-"""`@quorate.blocking`: agent methods that run in a thread pool (see `activation/pools.py`).
+"""`@quorate.blocking`: agent methods that run in a thread pool (see `activation/thread_pools.py`).
 
 Such a method can use its arguments and the object's attributes. APIs that belong to the event loop,
 such as `self.state`, raise an error in the thread. Nothing would await them there, so their effects

@@ -16,7 +16,7 @@ from quorate.core.machine.records import AgentRecord
 from quorate.core.retry import is_permanent
 from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.model.classes import BUILT_IN
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 
 NOT_RUN_WAIT_S: Final = 2.0
 """The wait after a start that no host could run."""

@@ -7,7 +7,7 @@ from asyncio import get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from quorate.hosts.model.stored_values import encoded
+from quorate.hosts.model.value_validation import encoded
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.handler_runner import Limits, ReportingStage, Verdict
 from quorate.hosts.queues.job import Job

@@ -20,8 +20,8 @@ from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
 from quorate.hosts.queues.capacity import Capacity
-from quorate.hosts.queues.isolation import Isolation, IsolationSlot
-from quorate.hosts.queues.reports import CALL_S, Report, Source, Turn, View, size_of
+from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
+from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
 
 T = TypeVar("T")
 LAST_CALL_S: Final = 1.0

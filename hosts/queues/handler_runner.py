@@ -25,12 +25,12 @@ from quorate.hosts.model.call_user_code import abandoned_threads, call_function
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.remote_errors import class_name
-from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, encoded
+from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
-from quorate.hosts.queues.reports import View
-from quorate.hosts.queues.retries import with_retries
+from quorate.hosts.queues.request_retries import with_retries
+from quorate.hosts.queues.worker_messages import View
 
 log = logging.getLogger("quorate.queues")
 

@@ -11,15 +11,15 @@ from quorate.core.errors import JobFailed, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
-from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, describe_large, encoded
+from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, describe_large, encoded
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.retries import with_retries
+from quorate.hosts.queues.request_retries import with_retries
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
     from quorate.core.machine.jobs.job_rows import Verb
     from quorate.hosts.queues.job_service import Jobs
-    from quorate.hosts.queues.reports import View
+    from quorate.hosts.queues.worker_messages import View
 
 T = TypeVar("T")
 

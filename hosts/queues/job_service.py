@@ -29,13 +29,13 @@ from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import PageBudget
 from quorate.hosts.model.batching import Batcher, BatchLimits
-from quorate.hosts.model.stored_values import check_size
+from quorate.hosts.model.value_validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
 from quorate.hosts.queues.legacy_workers import LegacyWorkers
-from quorate.hosts.queues.reports import CALL_S, PutOptions, Report, View, size_of
-from quorate.hosts.queues.retries import with_retries
+from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
+from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View, size_of
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
 

@@ -30,7 +30,7 @@ from quorate.core.machine.jobs.migration import (
 from quorate.core.machine.jobs.queue import LOW_EVERY, NORMAL_EVERY
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import changed_keys
-from quorate.hosts.queues.reports import Report
+from quorate.hosts.queues.worker_messages import Report
 from quorate.hosts.queues.writes import Running, Writes
 
 if TYPE_CHECKING:

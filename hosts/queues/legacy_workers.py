@@ -15,8 +15,8 @@ from quorate.core.group.group import Group
 from quorate.core.machine.jobs.job_commands import CONFIRM_NONE, Take
 from quorate.core.machine.large_values import is_reference
 from quorate.core.tasks import shield
-from quorate.hosts.queues.reports import View
 from quorate.hosts.queues.waits import Waits
+from quorate.hosts.queues.worker_messages import View
 from quorate.hosts.queues.workers import Workers
 
 RETRY_S: Final = 0.25

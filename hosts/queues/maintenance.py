@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.queues.job_service import Jobs
-from quorate.hosts.queues.reports import CALL_S
+from quorate.hosts.queues.worker_messages import CALL_S
 from quorate.hosts.queues.writes import Running, Writes
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from quorate.core.errors import QuorateError, Stopped
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
 from quorate.core.wire.relay import RELAY
-from quorate.hosts.queues.reports import Report, Turn, View
+from quorate.hosts.queues.worker_messages import Report, Turn, View
 from quorate.hosts.queues.writes import Writes
 
 if TYPE_CHECKING:

@@ -20,10 +20,10 @@ from quorate.core.tasks import shield
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.consumers import ConsumerRegistry
+from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.fetcher import JobFetcher
-from quorate.hosts.queues.isolation import Isolation, IsolationSlot
-from quorate.hosts.queues.reports import CALL_S, Report, Source, View
-from quorate.hosts.queues.retries import with_retries
+from quorate.hosts.queues.request_retries import with_retries
+from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, View
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport

@@ -20,7 +20,7 @@ from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.hosts.queues.reports import CALL_S, Report, size_of
+from quorate.hosts.queues.worker_messages import CALL_S, Report, size_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

@@ -15,8 +15,8 @@ from typing import Protocol
 
 from quorate.core.clock import Clock, SystemClock, fresh_random
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
-from quorate.core.wire.links import LinksFactory
 from quorate.core.wire.mesh import Mesh
+from quorate.core.wire.mesh_interface import LinksFactory
 from quorate.hosts.agents.placement.load import SystemProbe
 from quorate.hosts.backup.database_copies import Copies, OpenStores
 from quorate.hosts.datadir.folder import DataFolder

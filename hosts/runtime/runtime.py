@@ -23,7 +23,7 @@ from quorate.core.group.kv import KV
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.leases import Leases
 from quorate.core.group.loop_guard import LoopGuard
-from quorate.core.group.registry import Registry
+from quorate.core.group.name_registry import Registry
 from quorate.core.group.request_id_expiry import RequestIdExpiry
 from quorate.core.group.rpc import URGENT
 from quorate.core.group.task_set import TaskSet
@@ -36,7 +36,7 @@ from quorate.core.raft.messages import MalformedMessage
 from quorate.core.raft.state import Results
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.heartbeat_threads import LISTENS
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.relay import RELAY, Relay
 from quorate.hosts.agents.engine import MESSAGES as AGENT_MESSAGES

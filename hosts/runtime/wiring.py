@@ -12,7 +12,7 @@ from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.leader import heartbeat_of
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
 from quorate.core.wire.limits import Lane
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.relay import Relay
 from quorate.hosts.model.context import AgentSettings
 from quorate.hosts.settings.config import Settings

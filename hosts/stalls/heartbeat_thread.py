@@ -24,7 +24,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from quorate.core.wire.limits import Lane
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 
 BEGIN_S: Final = 0.2
 """Heartbeats start when the loop has been stalled for this long."""

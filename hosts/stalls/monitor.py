@@ -17,8 +17,8 @@ from quorate.core.clock import Clock, SystemClock
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.wire import heartbeat_threads
-from quorate.core.wire.links import Links
 from quorate.core.wire.mesh import Mesh
+from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.agents.health.watchdog import Watchdog

@@ -20,7 +20,7 @@ from quorate.core.errors import QuorateError, StorageFailed, StorageFull
 from quorate.core.group.group import Group
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.members import Configuration
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.runtime.dependencies import HostDependencies
 from quorate.hosts.settings.config import Settings

@@ -22,7 +22,7 @@ from quorate.core.tuples import maker
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.group_index import GroupIndex
-from quorate.hosts.topics.subjects import SubjectIndex
+from quorate.hosts.topics.subject_index import SubjectIndex
 
 PAGE_ROWS_MIN: Final = 8
 PAGE_ROWS_MAX: Final = 64

@@ -19,7 +19,7 @@ from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
 from quorate.hosts.topics.message_index import CHECK_ENTRIES, Entry, Log, Logs
 from quorate.hosts.topics.routing import Router
-from quorate.hosts.topics.subjects import SubjectIndex
+from quorate.hosts.topics.subject_index import SubjectIndex
 
 CHECK_S: Final = 1.0
 CHECK_MAX_S: Final = 3600.0

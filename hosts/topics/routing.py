@@ -30,7 +30,7 @@ from quorate.hosts.topics.background import BackgroundWork, Step
 from quorate.hosts.topics.declarations import Handler, read_handler
 from quorate.hosts.topics.message_index import Entry, Log, Logs
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.topics.subjects import SubjectIndex
+from quorate.hosts.topics.subject_index import SubjectIndex
 
 PAGE_AGENTS: Final = 500
 STARTS_AT_ONCE: Final = 64

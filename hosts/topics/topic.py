@@ -25,7 +25,7 @@ from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import CHECK_ENTRIES
 from quorate.hosts.topics.publisher import draft_of
-from quorate.hosts.topics.subjects import SubjectIndex
+from quorate.hosts.topics.subject_index import SubjectIndex
 from quorate.hosts.topics.topics import Topics
 from quorate.hosts.topics.watch import Reader, place_of
 

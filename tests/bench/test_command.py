@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 import quorate
-from quorate.bench import estimate, results_file
+from quorate.bench import duration_estimate, results_file
 from quorate.bench.__main__ import main
 from quorate.bench.cases import QUESTIONS
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.plan import FULL, QUICK
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
 from tests.bench.support import result
@@ -69,10 +69,10 @@ def test_a_list_of_peers_says_how_below_the_name() -> None:
 
 def test_a_full_run_takes_longer_than_a_quick_one_and_every_question_counts() -> None:
     names = list(QUESTIONS)
-    quick = estimate.minutes(QUICK, names, list(SYSTEMS), list(AGENT_SYSTEMS))
-    full = estimate.minutes(FULL, names, list(SYSTEMS), list(AGENT_SYSTEMS))
+    quick = duration_estimate.minutes(QUICK, names, list(SYSTEMS), list(AGENT_SYSTEMS))
+    full = duration_estimate.minutes(FULL, names, list(SYSTEMS), list(AGENT_SYSTEMS))
     assert 1 < quick < full < 240
-    assert all(estimate.seconds_of(QUICK, name, 1) > 0 for name in names)
+    assert all(duration_estimate.seconds_of(QUICK, name, 1) > 0 for name in names)
 
 
 def test_a_disk_that_is_full_keeps_the_old_file_and_leaves_no_half_one(

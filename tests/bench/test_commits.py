@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate.bench.paired import ratio
+from quorate.bench.paired_ratios import ratio
 from quorate.bench.tools import commits
 from quorate.chaos.process.errors import ChildFailed
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from quorate.bench.cases import clients, growth, sizes
-from quorate.bench.cases.base import Context
+from quorate.bench.cases import growth, http_clients, value_sizes
+from quorate.bench.cases.context import Context
 from quorate.bench.plan import FULL, QUICK, Plan
 from quorate.bench.systems.quorate_growth import GrowthGroup
 from quorate.bench.systems.quorate_http import HttpGroup
@@ -75,8 +75,8 @@ def test_every_item_of_a_size_has_its_turn() -> None:
 
 
 def test_large_values_are_fewer_at_a_time() -> None:
-    assert [sizes.in_flight_of(size) for size in (16, 100_000, 1_000_000)] == [64, 64, 8]
-    assert [sizes.keys_of(size) for size in (16, 100_000, 1_000_000)] == [4_000, 160, 16]
+    assert [value_sizes.in_flight_of(size) for size in (16, 100_000, 1_000_000)] == [64, 64, 8]
+    assert [value_sizes.keys_of(size) for size in (16, 100_000, 1_000_000)] == [4_000, 160, 16]
 
 
 def test_a_short_run_does_not_fill_a_million() -> None:
@@ -129,7 +129,7 @@ def test_tiny_groups_answer_all_of_growth_and_sizes_and_leave_nothing(tmp_path: 
         async with run.running(partial(GrowthGroup, ("a",))) as group:
             for thing in growth.THINGS:
                 await growth.grow(run, group, thing, grew)
-            await sizes.of_size(run, group, 1_000, sized)
+            await value_sizes.of_size(run, group, 1_000, sized)
             await group.add_learner()
             await growth.writes_of(run, group, grew)
 
@@ -140,7 +140,7 @@ def test_tiny_groups_answer_all_of_growth_and_sizes_and_leave_nothing(tmp_path: 
         (thing.name, op, 20) for thing in growth.THINGS for op, _ in thing.uses
     ]
     assert [(row["voters"], row["learners"]) for row in grew["hosts"]] == [(1, 1)]
-    assert {row["op"] for row in sized["rows"]} == set(sizes.OPS)
+    assert {row["op"] for row in sized["rows"]} == set(value_sizes.OPS)
     text = "\n".join(lines_of({"growth": grew, "sizes": sized}, {}))
     assert "1 voters, 1 learners" in text
     assert list(tmp_path.iterdir()) == []
@@ -149,17 +149,17 @@ def test_tiny_groups_answer_all_of_growth_and_sizes_and_leave_nothing(tmp_path: 
 def test_a_tiny_group_answers_clients_inside_and_outside(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(clients, "KEYS", 20)
-    monkeypatch.setattr(clients, "IN_FLIGHT", (1, 8))
-    monkeypatch.setattr(clients, "HttpGroup", OneHost)
+    monkeypatch.setattr(http_clients, "KEYS", 20)
+    monkeypatch.setattr(http_clients, "IN_FLIGHT", (1, 8))
+    monkeypatch.setattr(http_clients, "HttpGroup", OneHost)
     run = context(tmp_path, TINY)
-    asyncio.run(clients.ask(run))
+    asyncio.run(http_clients.ask(run))
     rows = run.found["clients"]
     assert [(row["op"], row["in_flight"], row["system"]) for row in rows] == [
         (op, n, name)
         for op in ("put", "get")
         for n in (1, 8)
-        for name in (clients.INSIDE, clients.OUTSIDE)
+        for name in (http_clients.INSIDE, http_clients.OUTSIDE)
     ]
     assert [row["error"] for row in rows if row["errors"]] == []
     rows[0]["system"] = "redis"

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.peers import http_load
-from quorate.bench.peers.dialects import DIALECTS
+from quorate.bench.peers.http_dialects import DIALECTS
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 

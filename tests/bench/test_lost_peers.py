@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from quorate.bench.cases.base import Context
+from quorate.bench.cases.context import Context
 from quorate.bench.plan import QUICK
 from quorate.bench.systems.base import Missing, System
 from quorate.bench.systems.quorate_kv import RaftGroup

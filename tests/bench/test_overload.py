@@ -17,7 +17,7 @@ from quorate.bench.cases.overload import IN_FLIGHT, relative_to
 from quorate.bench.load.open_loop import IN_FLIGHT_MAX_OPS
 from quorate.bench.load.overload import offer
 from quorate.bench.plan import QUICK
-from quorate.bench.plots import load_plots, style
+from quorate.bench.plots import case_plots, style
 from quorate.bench.report.blocks import as_markdown
 from quorate.bench.report.sections import overload_blocks
 from quorate.chaos.virtual.cluster import run
@@ -104,11 +104,11 @@ def test_the_table_shows_shares_and_a_dash_where_there_is_no_figure() -> None:
 
 
 def test_the_plot_uses_the_load_that_was_really_offered() -> None:
-    figure: Any = style.drawn(load_plots.overload, results())
+    figure: Any = style.drawn(case_plots.overload, results())
     goodput, latency = (axes.lines[0].get_xydata().tolist() for axes in figure.axes)
     assert goodput == [[0.475, 50], [1.9, 90], [9.5, 0]]
     assert latency == [[0.475, 2], [1.9, 4000]]
-    assert load_plots.overload({"overload": {"missing": "no Toxiproxy", "rows": []}}) is None
+    assert case_plots.overload({"overload": {"missing": "no Toxiproxy", "rows": []}}) is None
 
 
 def test_a_tiny_run_measures_every_load_and_leaves_nothing(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.bench.__main__ import main
-from quorate.bench.plots.write import PICTURES, write
+from quorate.bench.plots.report_folder import PICTURES, write
 from tests.bench.support import RELEASED, result
 
 pytestmark = pytest.mark.processes

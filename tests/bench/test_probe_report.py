@@ -8,14 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from quorate.bench.cases import delays, disk_and_network, paced, partition, staleness
+from quorate.bench.cases import (
+    disk_and_network,
+    network_latency,
+    open_loop_latency,
+    partition,
+    staleness,
+)
 from quorate.bench.cases.disk_and_network import Bytes
 from quorate.bench.cases.levels import CASES
-from quorate.bench.cases.probes import CALLS
+from quorate.bench.cases.single_calls import CALLS
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
+from quorate.bench.load.sampled_calls import Trial
 from quorate.bench.load.staleness import Read, WriteTimes, ages
-from quorate.bench.load.trials import Trial
 from quorate.bench.plan import QUICK
 from quorate.bench.runner import run
 from quorate.bench.systems.base import Missing
@@ -38,14 +44,14 @@ def line_of(lines: list[str], begin: str) -> list[str]:
 
 
 def test_delays_stand_side_by_side() -> None:
-    one, many = delays.Case("strong writes", "leader"), delays.CASES[-1]
+    one, many = network_latency.Case("strong writes", "leader"), network_latency.CASES[-1]
     loads = {
         (0, one): [load(1000, 1.0)],
         (20, one): [load(24, 41.0), load(24, 43.0)],
         (0, many): [load(50_000, 9.0)],
         (20, many): [load(30_000, 19.0)],
     }
-    found = {"rows": delays.rows(loads, {(0, many): [0.1], (20, many): [0.3]})}
+    found = {"rows": network_latency.rows(loads, {(0, many): [0.1], (20, many): [0.3]})}
     lines = lines_of({"delays": found})
     assert line_of(lines, "p50 ms, by one-way delay in ms") == ["0", "20"]
     assert line_of(lines, "strong writes, leader") == ["1.00", "41.0"]
@@ -55,7 +61,7 @@ def test_delays_stand_side_by_side() -> None:
 
 def test_an_error_of_a_delayed_call_is_reported() -> None:
     broken = Load(0, 3, 1.0, Histogram(), "NoQuorum: none")
-    rows = delays.rows({(80, delays.CASES[0]): [broken]}, {})
+    rows = network_latency.rows({(80, network_latency.CASES[0]): [broken]}, {})
     assert "strong writes, leader, 80 ms: NoQuorum: none" in lines_of({"delays": {"rows": rows}})
 
 
@@ -107,7 +113,7 @@ def test_ages_are_reported_in_milliseconds_and_versions() -> None:
 
 def test_a_pace_tells_what_was_missed() -> None:
     stretch = {"load": load(450, 3.0), "missed": 50, "late": 2}
-    row = paced.row("strong writes", 50, 1000.0, [stretch, stretch])
+    row = open_loop_latency.row("strong writes", 50, 1000.0, [stretch, stretch])
     assert (row["wanted_per_s"], row["ops_per_s"], row["missed"], row["late"]) == (500, 450, 100, 4)
     lines = lines_of({"paced": {"rows": [row]}})
     words = line_of(lines, "strong writes, 50 % of closed-loop rate")

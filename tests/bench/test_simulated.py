@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.bench.guard import check as guard
-from quorate.bench.guard.operations import OPERATIONS, SHAPES
+from quorate.bench.guard.operation_counts import OPERATIONS, SHAPES
 from quorate.bench.simulated.cluster import metered_cluster
 from quorate.bench.simulated.costs import BurstRunner, commands_per_job, commit_wait_ms
 from quorate.bench.simulated.loads import Subject, perform, start_agents

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from quorate.bench import results_file
-from quorate.bench.cases import delays, staleness
-from quorate.bench.cases.probes import CALLS
+from quorate.bench.cases import network_latency, staleness
+from quorate.bench.cases.single_calls import CALLS
 from quorate.bench.plan import QUICK
 from tests.bench.support import ENV, bench, running_below
 
@@ -34,7 +34,7 @@ def test_a_tiny_run_of_single_calls_answers_and_leaves_nothing(tmp_path: Path) -
 
     if "missing" not in found["delays"]:
         rows = found["delays"]["rows"]
-        assert len(rows) == len(delays.CASES) * len(QUICK.delays_ms)
+        assert len(rows) == len(network_latency.CASES) * len(QUICK.delays_ms)
         delay_ms = QUICK.delays_ms[-1]
         slow = {
             row["where"]: row["p50_us"] / 1000

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.__main__ import main
-from quorate.bench.load.steps import whole_runs
+from quorate.bench.load.durable_runs import whole_runs
 from quorate.bench.report.sections import steps_table
 from quorate.bench.systems import dbos
 

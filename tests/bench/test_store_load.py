@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.load import open_loop as paced_module
-from quorate.bench.load.bursts import BURST_CALLS, bursts, cost_ns
+from quorate.bench.load.nonyielding_calls import BURST_CALLS, bursts, cost_ns
 from quorate.bench.load.open_loop import IN_FLIGHT_MAX_OPS, paced, paced_in_a_row
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from quorate.bench.load.trials import Trial, together, trial
+from quorate.bench.load.sampled_calls import Trial, together, trial
 
 pytestmark = pytest.mark.processes
 

@@ -12,7 +12,7 @@ from typing import Any
 from celery import Celery, chord
 
 import quorate.celery
-from quorate.hosts.adapters.celery import link
+from quorate.hosts.adapters.celery import client_connection
 
 
 def make_app(url: str, folder: Path) -> Celery:
@@ -66,14 +66,17 @@ def make_app(url: str, folder: Path) -> Celery:
     @task(name="outage", bind=True, shared=False)
     def outage(self: Any) -> int:
         """Make the next calls of this process fail for longer than Celery repeats a publish."""
-        call, failures = link.Link.call, [quorate.NoQuorum("the timeout has passed")] * 10
+        call, failures = (
+            client_connection.Link.call,
+            [quorate.NoQuorum("the timeout has passed")] * 10,
+        )
 
         def fail(*args: Any) -> Any:
             if failures:
                 raise failures.pop()
             return call(*args)
 
-        link.Link.call = fail
+        client_connection.Link.call = fail
         if not self.request.retries:
             raise self.retry(countdown=0)
         return self.request.retries

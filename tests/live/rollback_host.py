@@ -17,7 +17,7 @@ import quorate
 
 def crash_at(number):
     """Die before and after each commit of the log or the state, once the switch is proposed."""
-    from quorate.core.group.versions import CommandVersions
+    from quorate.core.group.command_versions import CommandVersions
     from quorate.core.storage.lmdb_engine import LmdbEngine
     from quorate.core.storage.redo_engine import RedoEngine
     from quorate.core.version import COMMAND_VERSION

@@ -27,8 +27,8 @@ from celery.app.task import Context
 from celery.contrib.testing.worker import start_worker
 
 import quorate.sync
-from quorate.hosts.adapters.celery import link
-from quorate.hosts.adapters.celery.link import parse
+from quorate.hosts.adapters.celery import client_connection
+from quorate.hosts.adapters.celery.client_connection import parse
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY
 from quorate.hosts.client.connection import ClusterLink
 from quorate.hosts.client.dial import REFUSALS
@@ -339,7 +339,7 @@ def test_a_job_is_done_when_its_result_is_but_not_before_its_task(site: Site, qu
 
 
 def test_a_task_is_four_calls(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(link, "FINISHED_BATCH_S", WAIT_S)
+    monkeypatch.setattr(client_connection, "FINISHED_BATCH_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.queues.fetcher.CONFIRM_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.RECENT_S", WAIT_S)
     monkeypatch.setattr("quorate.hosts.adapters.celery.backend.INTERVAL_S", WAIT_S)
@@ -412,7 +412,11 @@ def test_a_publish_whose_answer_is_lost_adds_one_job(
 def test_a_worker_stores_its_result_after_an_outage(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    backend, call, calls = quorate.celery.Backend(site.app, site.url), link.Link.call, count()
+    backend, call, calls = (
+        quorate.celery.Backend(site.app, site.url),
+        client_connection.Link.call,
+        count(),
+    )
 
     def fail_twice_in_three(*args: Any) -> Any:
         if next(calls) % 3 < 2:
@@ -420,7 +424,7 @@ def test_a_worker_stores_its_result_after_an_outage(
         return call(*args)
 
     request = Context(id="outage", group="outage", group_index=0, chord={"task": "total"})
-    monkeypatch.setattr(link.Link, "call", fail_twice_in_three)
+    monkeypatch.setattr(client_connection.Link, "call", fail_twice_in_three)
     backend.mark_as_done("outage", 1, request)
     kv = site.cluster.kv.namespace("shop")
     assert kv.get("results/outage") and kv.get("chords/outage/ended") == "outage"
@@ -535,7 +539,7 @@ def test_failover_urls_name_the_hosts_of_one_backend() -> None:
 
 
 def test_a_refused_token_is_explained_in_terms_of_the_url(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(link, "_clients", {})
+    monkeypatch.setattr(client_connection, "_clients", {})
     start = AsyncMock(side_effect=quorate.ConfigError(REFUSALS[401]))
     monkeypatch.setattr("quorate.hosts.client.client.connect", lambda *_, **__: Mock(start=start))
     with pytest.raises(quorate.ConfigError, match="pass it as quorate://:TOKEN@"):
@@ -546,7 +550,9 @@ def test_a_refused_token_is_explained_in_terms_of_the_url(monkeypatch: pytest.Mo
 def test_a_queue_can_have_any_name(site: Site, queue: str) -> None:
     site.app.control.add_consumer(queue, destination=["solo@test"])
     assert site.task("add", 1, 2, queue=queue).delay().get(WAIT_S) == 3
-    assert len({link.fitted(name) for name in (queue, f"{queue}x", "a_b", "a\nb")}) == 4
+    assert (
+        len({client_connection.fitted(name) for name in (queue, f"{queue}x", "a_b", "a\nb")}) == 4
+    )
 
 
 def test_a_task_id_that_is_too_long_is_refused(site: Site) -> None:
@@ -559,7 +565,7 @@ def test_a_task_id_that_is_too_long_is_refused(site: Site) -> None:
 def test_a_busy_worker_acknowledges_when_half_of_its_prefetch_has_run(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(link, "BATCH_S", 2 * WAIT_S)
+    monkeypatch.setattr(client_connection, "BATCH_S", 2 * WAIT_S)
     with kombu.Connection(site.url.replace("tries=3", "tries=4")) as connection:  # its own link
         queue, got = kombu.Queue("half"), []
         for n in range(4):

@@ -137,7 +137,9 @@ def test_a_wait_receives_only_its_results(app, monkeypatch, ids, is_old_host):
 
 @pytest.mark.parametrize("names", [["full"], ["open"], ["full", "open"]], ids=str)
 def test_a_publish_is_refused_only_if_no_queue_has_the_task(app, host, names, monkeypatch):
-    monkeypatch.setattr("quorate.hosts.adapters.celery.link.RETRY", quorate.Retry(2, delay=0.01))
+    monkeypatch.setattr(
+        "quorate.hosts.adapters.celery.client_connection.RETRY", quorate.Retry(2, delay=0.01)
+    )
     host.queue(f"{app.main}.full", jobs_max=1).put(0)
     exchange = kombu.Exchange("tasks", "topic")
     with app.connection() as connection:
@@ -305,7 +307,7 @@ def test_a_wait_that_ignores_a_failed_header_is_caught(app, monkeypatch):
 
 def test_a_wait_that_watches_another_result_is_caught(app, monkeypatch):
     monkeypatch.setattr(
-        "quorate.hosts.adapters.celery.link.KeyWatch",
+        "quorate.hosts.adapters.celery.client_connection.KeyWatch",
         lambda kv, keys, after: KeyWatch(kv, [*keys, "results/3"], after),
     )
     with pytest.raises(AssertionError, match="results/3"):

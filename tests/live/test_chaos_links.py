@@ -13,9 +13,9 @@ import pytest
 from quorate.chaos.control import run as control
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.nemesis.effect_check import reasons_against
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import FaultTiming, plan_of
-from quorate.chaos.live.nemesis.validate import reasons_against
 from quorate.chaos.live.runner.options import RunOptions
 from tests.chaos_server import toxiproxy_binary
 

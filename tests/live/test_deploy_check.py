@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 from quorate.hosts.cli.main import main
-from quorate.hosts.deploy_check.snapshot import Snapshot
+from quorate.hosts.deploy_check.backup_runs import Snapshot
 from tests.browser import chromium, window
 from tests.hosts.deploy_check import shop
 from tests.tidy.source import ROOT

@@ -19,8 +19,8 @@ import pytest
 from quorate.chaos.demo.failover import FailoverScenario
 from quorate.chaos.demo.write_ledger import COUNTER_MARK
 from quorate.chaos.demo.write_workload import key_of, value_of
+from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient
-from quorate.hosts.cli.paths import path
 
 pytestmark = pytest.mark.processes
 

@@ -95,7 +95,7 @@ MIXED: tuple[Mixed, ...] = (
         "The eventual value, once it has arrived",
         (
             "consistency/store/test_api.py::test_mixed_levels_on_one_key",
-            "consistency/store/test_views.py::test_the_newer_plane_is_shown_and_strong_wins_ties",
+            "consistency/store/test_visible_state.py::test_the_newer_plane_is_shown_and_strong_wins_ties",
         ),
     ),
     Mixed(
@@ -108,7 +108,9 @@ MIXED: tuple[Mixed, ...] = (
         "Concurrent strong and eventual writes",
         "The strong value",
         "The later value by hybrid logical clock; the strong value wins a tie",
-        ("consistency/store/test_views.py::test_the_newer_plane_is_shown_and_strong_wins_ties",),
+        (
+            "consistency/store/test_visible_state.py::test_the_newer_plane_is_shown_and_strong_wins_ties",
+        ),
     ),
     Mixed(
         "An eventual write, then a strong `update` or `cas`",
@@ -131,7 +133,7 @@ MIXED: tuple[Mixed, ...] = (
         "Nothing",
         "Only values written after the delete",
         (
-            "consistency/store/test_views.py::test_a_strong_delete_hides_what_is_older_and_not_what_is_newer",
+            "consistency/store/test_visible_state.py::test_a_strong_delete_hides_what_is_older_and_not_what_is_newer",
             "consistency/store/test_api.py::test_mixed_levels_on_one_key",
         ),
     ),

@@ -15,7 +15,7 @@ from quorate.chaos.cli import arguments as words_of_chaos
 from quorate.chaos.live.faults.catalogue import FAULTS
 from quorate.chaos.virtual.catalogue import SUBJECTS
 from quorate.chaos.workloads.catalogue import WORKLOADS
-from quorate.consistency.check.names import MODELS
+from quorate.consistency.check.model_names import MODELS
 from quorate.hosts.cli.parser import build
 from tests.readme.words import EVERYWHERE, commands
 from tests.tidy.source import ROOT

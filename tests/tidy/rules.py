@@ -155,7 +155,7 @@ SHELLS: dict[str, str] = {
     "core/platform.py": "what differs between operating systems",
     "core/tasks.py": "futures that outlive a cancelled caller",
     "core/group/task_set.py": "creates and cancels background tasks",
-    "core/group/versions.py": "waits for the switch that an operator has asked for",
+    "core/group/command_versions.py": "waits for the switch that an operator has asked for",
     "core/forks.py": "descriptors, and the epoll of the loop",
     "core/codec.py": "names uuid.UUID among the values it carries",
     "core/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
@@ -169,7 +169,7 @@ SHELLS: dict[str, str] = {
         for name in (
             *(
                 "claims",
-                "remote_results",
+                "disk_full_results",
                 "group",
                 "leases",
                 "reads",
@@ -189,7 +189,7 @@ SHELLS: dict[str, str] = {
     },
     **{
         f"core/group/{name}.py": _CALLERS
-        for name in ("barriers", "mirror", "coordination_rows", "sequences")
+        for name in ("barriers", "mirror", "coordination_state", "id_sequences")
     },
     "core/group/history_reader.py": _CALLERS,
     **{
@@ -229,16 +229,16 @@ SHELLS: dict[str, str] = {
 
 DECIDERS: tuple[str, ...] = (
     *(f"hosts/admin/{name}.py" for name in ("json_values", "problems", "openapi")),
-    *(f"hosts/api/{name}.py" for name in ("fields", "operation", "pages", "schemas", "table")),
-    *(f"hosts/cli/{name}.py" for name in ("parser", "paths")),
+    *(f"hosts/api/{name}.py" for name in ("fields", "operation", "pagination", "schemas", "table")),
+    *(f"hosts/cli/{name}.py" for name in ("parser", "api_urls")),
     *(f"hosts/api/formatting/{name}.py" for name in ("tables", "store_tables")),
     *(f"chaos/demo/{name}.py" for name in ("write_ledger", "level_checker", "agent_checker")),
-    "chaos/process/lines.py",
+    "chaos/process/json_lines.py",
     "hosts/health/diagnosis.py",
     "hosts/settings/config.py",
     "hosts/partition/view.py",
     "hosts/partition/reconciliation.py",
-    "hosts/agents/ownership/reasons.py",
+    "hosts/agents/ownership/stop_reasons.py",
     *(f"hosts/agents/reminders/{name}.py" for name in ("due_times", "retries", "due_queue")),
     *(
         f"hosts/agents/placement/{name}.py"
@@ -248,7 +248,7 @@ DECIDERS: tuple[str, ...] = (
         f"hosts/agents/state/{name}.py"
         for name in (
             *("apply", "buffer", "keys", "local_commit", "markers", "memory"),
-            *("options", "marker_scan", "progress", "receipts", "reports"),
+            *("options", "marker_scan", "progress", "receipts", "failover_report"),
         )
     ),
 )

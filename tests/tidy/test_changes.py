@@ -17,7 +17,7 @@ from quorate.consistency.store.store import Store
 from quorate.core.group.elections import Election, Leadership
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import Lease, Leases
-from quorate.core.group.registry import Registry
+from quorate.core.group.name_registry import Registry
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.host import Host
 from quorate.hosts.membership.members import Members

@@ -1,5 +1,5 @@
 // Command etcd_load drives etcd with its own Go client: a closed loop with N operations in flight, commands
-// and answers as JSON lines (see chaos/process/lines.py), latencies in the buckets of bench/load/histogram.py.
+// and answers as JSON lines (see chaos/process/json_lines.py), latencies in the buckets of bench/load/histogram.py.
 package main
 
 import (

@@ -7,8 +7,8 @@ The argument has the fields `host` (keywords for `Host`), `workload`, `plant`, `
 The worker prints one line per event: `op` (a history event), `ready`, `status`, `answer` or
 `error`. Lines are written immediately, so a kill loses no evidence. The parent checks the history.
 
-The protocol is that of `quorate.chaos.process.lines`. SIGTERM, or `stop` with `hand_over`, stops
-the clients and then the host gracefully.
+The protocol is that of `quorate.chaos.process.json_lines`. SIGTERM, or `stop` with `hand_over`,
+stops the clients and then the host gracefully.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster import host_faults
 from quorate.chaos.live.cluster.client import Client, open_house
-from quorate.chaos.live.cluster.resource import Resource
+from quorate.chaos.live.cluster.fenced_resource import Resource
 from quorate.chaos.process.worker import Command, emit, handlers_of, serve, write
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.chaos.workloads.workload import Workload

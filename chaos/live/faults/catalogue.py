@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.chaos.live.faults import group, network, processes, storage
+from quorate.chaos.live.faults import admin_actions, network, processes, storage
 from quorate.chaos.live.faults.fault import Fault
 from quorate.core.errors import UsageError
 from quorate.hosts.settings.config import suggestion
@@ -18,7 +18,13 @@ CLASSES: Final[tuple[type[Fault], ...]] = (
     *(network.Narrow, network.Sliced, network.CutAfter),
     *(processes.Kill, processes.Stop, processes.Pause, processes.RestartAll),
     processes.RollingRestart,
-    *(group.Compaction, group.Membership, group.Transfer, group.AgentMoves, group.Drain),
+    *(
+        admin_actions.Compaction,
+        admin_actions.Membership,
+        admin_actions.Transfer,
+        admin_actions.AgentMoves,
+        admin_actions.Drain,
+    ),
     *(storage.DiskFull, storage.FsyncFails, storage.FsyncSlow, storage.ClockJump),
 )
 FAULTS: Final[Mapping[str, type[Fault]]] = {fault.name: fault for fault in CLASSES}

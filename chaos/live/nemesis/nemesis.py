@@ -1,7 +1,7 @@
 """Injects the faults of a plan into a cluster.
 
 Every fault that began is ended, and the cluster is healed before `run` returns, even after a
-cancellation. Each event goes to `on_fault` immediately, and `validate.py` evaluates them later:
+cancellation. Each event goes to `on_fault` immediately, and `effect_check.py` evaluates them later:
 
     {"k": "fault", "phase": "begin", "name", "t", "hosts", "pairs", ...}
     {"k": "fault", "phase": "end", "name", "t", "hosts", "pairs", "shown", "effect", "held_s"}

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster.cluster import WORKER, LabCluster, Network
-from quorate.chaos.live.cluster.resource import Effect, ResourceServer
+from quorate.chaos.live.cluster.fenced_resource import Effect, ResourceServer
+from quorate.chaos.live.nemesis.effect_check import reasons_against
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import check_plan, plan_of
-from quorate.chaos.live.nemesis.validate import reasons_against
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.folder import RunFolder
 from quorate.chaos.live.runner.options import FAST, RunOptions, RunResult

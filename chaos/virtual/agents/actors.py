@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from quorate.chaos.virtual.agents.fenced_register import OutsideRegister
 from quorate.chaos.virtual.agents.history import ActivationStart, FencedOp, Record, TurnRow
-from quorate.chaos.virtual.agents.register import OutsideRegister
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.hooks import shared

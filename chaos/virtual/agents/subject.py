@@ -10,13 +10,13 @@ from typing import Any
 from quorate.chaos.virtual.agents.actors import AgentProcess, worker_at
 from quorate.chaos.virtual.agents.checker import evaluate
 from quorate.chaos.virtual.agents.clients import DEADLINE_S, Clients, agents_of
+from quorate.chaos.virtual.agents.fenced_register import OutsideRegister
 from quorate.chaos.virtual.agents.history import Record
 from quorate.chaos.virtual.agents.internals import watch_messages
 from quorate.chaos.virtual.agents.invariants import AgentInvariants
 from quorate.chaos.virtual.agents.mix import draw
 from quorate.chaos.virtual.agents.observers import Applied, Observer
 from quorate.chaos.virtual.agents.recovery_checks import RecoveryChecks
-from quorate.chaos.virtual.agents.register import OutsideRegister
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject

@@ -13,7 +13,6 @@ from functools import partial
 import quorate
 from quorate.chaos.virtual.attempts import checker
 from quorate.chaos.virtual.attempts.configuration import ATTEMPTS, Configuration
-from quorate.chaos.virtual.attempts.durations import DURATION_KINDS, STORED_KINDS, DurationProgram
 from quorate.chaos.virtual.attempts.faults import Faults
 from quorate.chaos.virtual.attempts.history import (
     POISONS,
@@ -23,7 +22,12 @@ from quorate.chaos.virtual.attempts.history import (
     History,
     Work,
 )
-from quorate.chaos.virtual.attempts.work import PlannedFailure, WorkProgram
+from quorate.chaos.virtual.attempts.retry_workload import PlannedFailure, WorkProgram
+from quorate.chaos.virtual.attempts.timer_workload import (
+    DURATION_KINDS,
+    STORED_KINDS,
+    DurationProgram,
+)
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.options import Options

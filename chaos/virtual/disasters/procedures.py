@@ -10,7 +10,7 @@ import random
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from typing import TypeVar
 
-from quorate.chaos.virtual import backups, rollbacks
+from quorate.chaos.virtual import backups, disk_rollbacks
 from quorate.chaos.virtual.disasters.ledger import Ledger
 from quorate.chaos.virtual.faults import cut
 from quorate.chaos.virtual.machine import Machine
@@ -100,14 +100,14 @@ class Procedures:
             self._start(machine)
         yield from self._join([machine for machine in self._machines if machine not in restored])
 
-    def rollback(self, how: rollbacks.How) -> Steps:
+    def rollback(self, how: disk_rollbacks.How) -> Steps:
         """The files of a stopped host are overwritten with an older copy."""
         if len(self._machines) == 1 or (how != "stores" and len(self._voters()) < 3):
             yield from self.restore()  # the other hosts could not repair it
             return
         machine = self._rng.choice(self._machines)
         self._stop([machine])
-        roll_back = rollbacks.take_copy(self._nemesis, machine, how)
+        roll_back = disk_rollbacks.take_copy(self._nemesis, machine, how)
         self._start(machine)
         yield from self._sleep(0.5, 2.0)
         self._stop([machine])

@@ -14,7 +14,7 @@ from quorate.core import codec
 from quorate.core.machine import ops
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import Journal
-from quorate.core.wire.links import Links
+from quorate.core.wire.mesh_interface import Links
 from quorate.hosts import host
 from quorate.hosts.runtime import runtime
 

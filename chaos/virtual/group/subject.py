@@ -19,7 +19,7 @@ from quorate.chaos.virtual.group.observers import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.core import codec
-from quorate.hosts.model.stored_values import loaded
+from quorate.hosts.model.value_validation import loaded
 from quorate.hosts.runtime import wiring
 
 if TYPE_CHECKING:

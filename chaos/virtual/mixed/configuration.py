@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from quorate.chaos.virtual.disk_rollbacks import ROLLBACKS
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import LOSSES, USUAL, possible
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.options import Options
-from quorate.chaos.virtual.rollbacks import ROLLBACKS
 from quorate.chaos.virtual.stores.partitions import PARTITIONS
 from quorate.chaos.virtual.stores.settings import STORES, StoreKind
 from quorate.consistency.store.levels import OnPartition

@@ -10,7 +10,7 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual.group.subject import GroupSubject, draw_raft, small_raft
 from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.mixed.configuration import MIXED
-from quorate.chaos.virtual.mixed.probes import probes
+from quorate.chaos.virtual.mixed.coverage_counters import probes
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.stores.settings import load_of, small
 from quorate.chaos.virtual.stores.subject import StoresSubject

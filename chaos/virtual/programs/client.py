@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from quorate.chaos.virtual.machine import Machine
-from quorate.chaos.virtual.programs.body import DRAIN_S, END, Runner
 from quorate.chaos.virtual.programs.history import LATE, Ending, History, Wait
+from quorate.chaos.virtual.programs.interpreter import DRAIN_S, END, Runner
 from quorate.chaos.virtual.programs.syntax import ALWAYS, Sender
 from quorate.core.errors import QuorateError, Refused, StepsChanged
 from quorate.hosts.host import Host

@@ -12,8 +12,8 @@ from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import cast
 
-from quorate.chaos.virtual.programs.effects import PlannedError
 from quorate.chaos.virtual.programs.history import History, Result, Wait
+from quorate.chaos.virtual.programs.step_functions import PlannedError
 from quorate.core.errors import Fenced, StepsChanged, Stopped
 
 

@@ -19,12 +19,12 @@ from quorate.chaos.patches import Change, changed
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.machine import Machine
-from quorate.chaos.virtual.programs.body import Runner
 from quorate.chaos.virtual.programs.checker import check
 from quorate.chaos.virtual.programs.client import Client
 from quorate.chaos.virtual.programs.faults import Injector
 from quorate.chaos.virtual.programs.generate import generate
 from quorate.chaos.virtual.programs.history import HISTORIES, History, Violation
+from quorate.chaos.virtual.programs.interpreter import Runner
 from quorate.chaos.virtual.programs.report import report
 from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.programs.syntax import walk

@@ -22,7 +22,7 @@ from quorate.consistency.check.register_model import Register
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.merge_functions import Merger
-from quorate.consistency.store.views import view_of
+from quorate.consistency.store.visible_state import view_of
 from quorate.consistency.strong_plane import ABSENT
 from quorate.core import codec
 

@@ -12,8 +12,8 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.stores import checker, recovery_checks
-from quorate.chaos.virtual.stores.audit import Audit
 from quorate.chaos.virtual.stores.clients import DEADLINE_S, Client
+from quorate.chaos.virtual.stores.final_writes import Audit
 from quorate.chaos.virtual.stores.history import Call, Calls, Dot
 from quorate.chaos.virtual.stores.host_calls import HostCalls
 from quorate.chaos.virtual.stores.host_view import HostView

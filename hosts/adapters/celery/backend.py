@@ -23,11 +23,18 @@ from kombu.utils.functional import LRUCache
 
 import quorate
 from quorate import Else, If, Then, exists, finish_job, get, put, revision
-from quorate.hosts.adapters.celery.link import Link, insist, link_to, log, open_link, with_token
+from quorate.hosts.adapters.celery.client_connection import (
+    Link,
+    insist,
+    link_to,
+    log,
+    open_link,
+    with_token,
+)
 from quorate.hosts.adapters.celery.options import backend_address
 from quorate.hosts.adapters.celery.private_api import BackendBase, LazyList
 from quorate.hosts.adapters.celery.transport import JOB_PROPERTY, job_ids
-from quorate.hosts.adapters.rows import TTL_S_MIN, TXN_WRITES_MAX, transactions
+from quorate.hosts.adapters.kv_helpers import TTL_S_MIN, TXN_WRITES_MAX, transactions
 
 TASK_ID_BYTES_MAX: Final = 255
 INTERVAL_S: Final = 0.5

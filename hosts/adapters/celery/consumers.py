@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import quorate
-from quorate.hosts.adapters.celery.link import Address, Link, insist, link_to, log
+from quorate.hosts.adapters.celery.client_connection import Address, Link, insist, link_to, log
 from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
 
 PREFETCH_JOBS_MAX: Final = 1024

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from quorate import ConfigError
-from quorate.hosts.adapters.celery.link import Address, parse
+from quorate.hosts.adapters.celery.client_connection import Address, parse
 
 ACCEPTED: Final = """max_retries interval_start interval_step interval_max connect_retries_timeout
     callback errback on_revive retry_errors result_chord_ordered visibility_timeout ack_emulation

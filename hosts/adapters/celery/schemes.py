@@ -12,8 +12,8 @@ from kombu.transport import TRANSPORT_ALIASES
 
 from quorate import ConfigError, JobLost
 from quorate.hosts.adapters.celery.backend import Backend
+from quorate.hosts.adapters.celery.client_connection import SCHEME, Address, log
 from quorate.hosts.adapters.celery.consumers import finish_early
-from quorate.hosts.adapters.celery.link import SCHEME, Address, log
 from quorate.hosts.adapters.celery.options import check
 from quorate.hosts.adapters.celery.private_api import guard_pool
 from quorate.hosts.adapters.celery.transport import EARLY_PROPERTY, Channel

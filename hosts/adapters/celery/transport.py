@@ -29,17 +29,7 @@ from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 from kombu.utils import json
 
 import quorate
-from quorate.hosts.adapters.celery.consumers import (
-    PREFETCH_JOBS_MAX,
-    REJECTED,
-    Delivery,
-    Inbox,
-    JobConsumer,
-    Subscription,
-    Verdict,
-    decide,
-)
-from quorate.hosts.adapters.celery.link import (
+from quorate.hosts.adapters.celery.client_connection import (
     SCHEME,
     Address,
     Link,
@@ -49,6 +39,16 @@ from quorate.hosts.adapters.celery.link import (
     log,
     open_link,
     with_token,
+)
+from quorate.hosts.adapters.celery.consumers import (
+    PREFETCH_JOBS_MAX,
+    REJECTED,
+    Delivery,
+    Inbox,
+    JobConsumer,
+    Subscription,
+    Verdict,
+    decide,
 )
 from quorate.hosts.adapters.celery.options import broker_address
 from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers

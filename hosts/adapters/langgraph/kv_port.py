@@ -17,7 +17,7 @@ from urllib.parse import quote
 import quorate
 import quorate.sync
 from quorate import If, Page, Record, Retry, Then, Unavailable, UsageError
-from quorate.hosts.adapters.rows import transactions
+from quorate.hosts.adapters.kv_helpers import transactions
 
 T = TypeVar("T")
 RETRY: Final = Retry(6, delay=0.1)

@@ -27,6 +27,7 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 import quorate
 import quorate.sync
 from quorate import NotCommitted, NotFound, Unavailable, UsageError
+from quorate.hosts.adapters.kv_helpers import check_ttl
 from quorate.hosts.adapters.langgraph import retention
 from quorate.hosts.adapters.langgraph.checkpoints import (
     ATTEMPTS_MAX,
@@ -41,7 +42,6 @@ from quorate.hosts.adapters.langgraph.checkpoints import (
     thread_prefix,
 )
 from quorate.hosts.adapters.langgraph.kv_port import KvPort
-from quorate.hosts.adapters.rows import check_ttl
 
 KEEP_CHECKPOINTS: Final = 100
 SWEEP_EVERY_CHECKPOINTS: Final = 50

@@ -26,8 +26,8 @@ from langgraph.store.base import (
 import quorate
 import quorate.sync
 from quorate import CompareFailed, If, NotCommitted, Record, Then, UsageError, created, put
+from quorate.hosts.adapters.kv_helpers import check_ttl
 from quorate.hosts.adapters.langgraph.kv_port import KvPort, segment
-from quorate.hosts.adapters.rows import check_ttl
 
 PUT_ATTEMPTS_MAX: Final = 100
 NAMESPACE_PAGE_RECORDS: Final = 64

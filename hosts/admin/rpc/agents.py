@@ -16,7 +16,7 @@ from quorate.core.old_releases import NO_MESSAGE_OPTION, Unsupported
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
 from quorate.hosts.admin.rpc.call import Call
-from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter

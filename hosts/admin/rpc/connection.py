@@ -32,7 +32,7 @@ from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.admin.rpc.dispatch import dispatch_table
 from quorate.hosts.admin.rpc.group import pulse_answer
 from quorate.hosts.client import frames
-from quorate.hosts.client.backlog import ReplyBacklog
+from quorate.hosts.client.admission import ReplyBacklog
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.health.client_registry import ConnectedClient
 from quorate.hosts.host import Host

@@ -33,11 +33,11 @@ from quorate.core.errors import (
 )
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
-from quorate.hosts.agents.activation.attempts import RESENT, counts, label_error
-from quorate.hosts.agents.activation.backlog import STANDING_S, MailboxAdmission
+from quorate.hosts.agents.activation.admission import STANDING_S, MailboxAdmission
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
-from quorate.hosts.agents.activation.pools import Pools
+from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
 from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox
+from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.model.classes import AgentClass, Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
@@ -48,7 +48,7 @@ from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
-from quorate.hosts.model.spec import Spec, meta_of
+from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:

@@ -26,8 +26,8 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
-from quorate.hosts.agents.activation.isolation import Isolation
-from quorate.hosts.agents.state.lost_starts import follows_lost_start
+from quorate.hosts.agents.activation.crash_isolation import Isolation
+from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 from quorate.hosts.model.crashes import (
     CRASHES,
     GIVEN_UP,

@@ -21,7 +21,7 @@ from typing import Any, Final, Protocol
 
 from quorate.core.admission import Admission, LineStatistics, ServiceTime
 from quorate.core.errors import Overloaded
-from quorate.hosts.agents.activation.backlog import deadline_of
+from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.priority_mailbox import RANKS, rank_of
 from quorate.hosts.model.message import Message

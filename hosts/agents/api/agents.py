@@ -39,9 +39,9 @@ from quorate.core.pagination import Page, cut, following
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api import listing
-from quorate.hosts.agents.api.blueprint import START_S, Blueprint
 from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
+from quorate.hosts.agents.api.start_plans import START_S, Blueprint
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
@@ -53,7 +53,7 @@ from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.names import check_name, home_of
-from quorate.hosts.model.spec import Spec, encode_meta, meta_of
+from quorate.hosts.model.start_spec import Spec, encode_meta, meta_of
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
@@ -63,7 +63,7 @@ from quorate.hosts.topics.topics import Topics
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.api.remote import AgentRpc
+    from quorate.hosts.agents.api.peer_requests import AgentRpc
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts

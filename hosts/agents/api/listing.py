@@ -10,7 +10,7 @@ from quorate.core.errors import UsageError
 from quorate.core.pagination import LocalPages, Page, cut
 from quorate.hosts.model.former_names import former_kinds_of, kind_of
 from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.spec import encode_meta, meta_of
+from quorate.hosts.model.start_spec import encode_meta, meta_of
 
 SCAN_AGENTS: Final = 10_000
 """How many agents a filter examines before it yields to the event loop."""

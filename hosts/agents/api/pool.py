@@ -20,10 +20,10 @@ from weakref import WeakValueDictionary
 
 from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
 from quorate.core.tasks import cancel_and_wait
-from quorate.hosts.agents.activation.attempts import RAISED_IN
+from quorate.hosts.agents.activation.failed_turns import RAISED_IN
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
-from quorate.hosts.agents.api.blueprint import START_S, Blueprint, KindOf, ProxyOf
+from quorate.hosts.agents.api.start_plans import START_S, Blueprint, KindOf, ProxyOf
 from quorate.hosts.agents.api.supervisor import AGENTS_MAX, Child
 
 A = TypeVar("A", bound=Agent)

@@ -23,8 +23,8 @@ from quorate.core.errors import (
 from quorate.core.retry import Retry, backoff_s, retry_of
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
-from quorate.hosts.agents.api.blueprint import START_S, Blueprint, KindOf
-from quorate.hosts.agents.state.lost_starts import WAITING, has_begun
+from quorate.hosts.agents.api.start_plans import START_S, Blueprint, KindOf
+from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.crashes import has_survived

@@ -28,7 +28,7 @@ from quorate.core.group.freeze_detector import FreezeDetector
 from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
-from quorate.hosts.agents.directory import overrides
+from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
     PREFIX,
@@ -108,7 +108,9 @@ class HostLease:
     @property
     def draining(self) -> bool:
         """Whether this host takes no agents."""
-        return self.is_leaving or "draining" in overrides.read(self._group, self._context.host_id)
+        return self.is_leaving or "draining" in host_overrides.read(
+            self._group, self._context.host_id
+        )
 
     def covers(self, record: AgentRecord) -> bool:
         """Whether a binding is to this host, under its present lease."""
@@ -203,7 +205,7 @@ class HostLease:
     def _row(self) -> HostRow:
         settings, stored = (
             self._context.settings,
-            overrides.read(self._group, self._context.host_id),
+            host_overrides.read(self._group, self._context.host_id),
         )
         return HostRow(
             self._context.host_id,
@@ -244,7 +246,7 @@ class HostLease:
     def on_beat(self) -> None:
         """Publish changed overrides, because the host that stored them may not reach this one."""
         if self.lease and not self._joining:
-            stored = overrides.read(self._group, self._context.host_id)
+            stored = host_overrides.read(self._group, self._context.host_id)
             if stored != self._overrides:
                 self._overrides = stored
                 self.on_overrides(stored)

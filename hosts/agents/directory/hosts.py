@@ -13,7 +13,7 @@ from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 
 NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"

@@ -30,7 +30,7 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
-from quorate.hosts.agents.reminders.host import DeliveryHost
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model import failed_starts
 

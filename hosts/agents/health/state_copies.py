@@ -8,7 +8,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.store.views import REGISTER
+from quorate.consistency.store.visible_state import REGISTER
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded
 

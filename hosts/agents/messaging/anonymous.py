@@ -19,7 +19,7 @@ from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.names import anonymous
-from quorate.hosts.model.spec import Spec
+from quorate.hosts.model.start_spec import Spec
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
-from quorate.hosts.agents.activation.attempts import GUARANTEED
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.model import envelope as wire

@@ -35,7 +35,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
-from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT, was_attempt
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out

@@ -24,8 +24,8 @@ from quorate.core.errors import (
 )
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.wire.frames import ProtocolError
-from quorate.hosts.agents.activation.attempts import was_attempt
-from quorate.hosts.agents.activation.backlog import deadline_of
+from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.forwarding import ForwardingTable
 from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire

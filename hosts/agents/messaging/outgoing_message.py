@@ -14,10 +14,10 @@ from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.histogram import Histogram
 from quorate.core.value_checks import are_simple
-from quorate.hosts.agents.activation.attempts import was_attempt
+from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo
-from quorate.hosts.agents.messaging.routes import Route
+from quorate.hosts.agents.messaging.send_order import Route
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn

@@ -1,4 +1,4 @@
-"""Routes this host's messages to their agents, preserving their order (see `routes.py`).
+"""Routes this host's messages to their agents, preserving their order (see `send_order.py`).
 
 While an agent's location is unknown, its messages are held. One task finds the location, flushes
 every route that a message used or returned by, and sends the held messages.
@@ -29,12 +29,12 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import backoff_s
-from quorate.hosts.agents.activation.backlog import deadline_of
-from quorate.hosts.agents.messaging.flushes import Flushes
+from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import started
-from quorate.hosts.agents.messaging.routes import HeldMessages, Route
+from quorate.hosts.agents.messaging.route_flushes import Flushes
+from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Fenced, LimitExceeded, Timeout
-from quorate.hosts.agents.activation.backlog import deadline_of
+from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 
 if TYPE_CHECKING:

@@ -44,7 +44,7 @@ from quorate.hosts.agents.migration.quiesce import (
 from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
 from quorate.hosts.model.classes import CHOICES
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings

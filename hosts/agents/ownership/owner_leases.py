@@ -24,7 +24,7 @@ from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
 from quorate.core.tasks import shield
-from quorate.hosts.agents.ownership import reasons
+from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 
 Owner = Session | asyncio.Task[Any]
@@ -101,8 +101,8 @@ class OwnerLeases:
     def _text(self, owner: Owner) -> str:
         if isinstance(owner, Session):
             self._sessions += 1
-            return reasons.session_text(self._sessions, self._host_id)
-        return reasons.task_text(owner.get_name(), self._host_id)
+            return stop_reasons.session_text(self._sessions, self._host_id)
+        return stop_reasons.task_text(owner.get_name(), self._host_id)
 
     def _check(self, owner: Owner) -> None:
         over = owner.closed if isinstance(owner, Session) else owner.done()
@@ -136,7 +136,7 @@ class OwnerLeases:
         if holding is None or self._stopped:
             return
         error = None if task.cancelled() else task.exception()
-        holding.text = reasons.task_end(holding.text, error, cancelled=task.cancelled())
+        holding.text = stop_reasons.task_end(holding.text, error, cancelled=task.cancelled())
         if holding.lease is not None:
             self._remember(holding.lease.id, holding.text)
         self._spawn(self._end(task))

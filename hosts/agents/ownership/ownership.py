@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import UsageError
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.agents.ownership import reasons
-from quorate.hosts.agents.ownership.down_notices import DownNotices
-from quorate.hosts.agents.ownership.monitors import Monitor, Monitors
+from quorate.hosts.agents.ownership import stop_reasons
+from quorate.hosts.agents.ownership.agent_monitors import DownNotices
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owners import leases_in, name_of, owners_of
-from quorate.hosts.agents.reminders.host import DeliveryHost
+from quorate.hosts.agents.ownership.program_monitors import Monitor, Monitors
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown
@@ -49,7 +49,7 @@ class Ownership:
 
     def explain(self, reason: str) -> str:
         """Replace the lease IDs in a stop reason with the names of their sessions and tasks."""
-        return reasons.explained(reason, self.leases.text_of)
+        return stop_reasons.explained(reason, self.leases.text_of)
 
     def why_ended(self, name: str) -> str:
         """Return why the last agent with this name ended, or "" if that is no longer known."""
@@ -80,7 +80,7 @@ class Ownership:
         return other
 
     def watch_exit(self, name: Any) -> Monitor:
-        """`await host.agents.monitor(name)`; see `monitors.py`."""
+        """`await host.agents.monitor(name)`; see `program_monitors.py`."""
         return self.monitors.watch(name_of(name, "monitor()"))
 
     # --- events -----------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from quorate.core.errors import Partitioned
 from quorate.hosts.agents.partition import policy as policies
 from quorate.hosts.model.names import home_of
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

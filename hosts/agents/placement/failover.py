@@ -28,7 +28,7 @@ from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
 from quorate.hosts.model.failed_starts import is_lost_start
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 
 BATCH_AGENTS: Final = 256
 """The number of agents that are bound concurrently before yielding to the event loop."""

@@ -17,7 +17,7 @@ from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 
 PENDING_S: Final = 10.0
 PENDING_MAX_CHOICES: Final = 65_536

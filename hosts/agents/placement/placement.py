@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.placement.host_views import HostView
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.spec import Spec
+    from quorate.hosts.model.start_spec import Spec
 
 SWEEP_BEATS: Final = 25
 LOG_AFTER_S: Final = 5.0

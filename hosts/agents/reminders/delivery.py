@@ -20,11 +20,11 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import Retry
 from quorate.core.retry_policy import after_failure
 from quorate.core.value_checks import writable
-from quorate.hosts.agents.activation.attempts import counts
+from quorate.hosts.agents.activation.failed_turns import counts
 from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, DueQueue, Key
 from quorate.hosts.agents.reminders.fairness import SLOT_S, FairQueue
-from quorate.hosts.agents.reminders.host import DeliveryHost
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error, undelivered_ms
 from quorate.hosts.model.crashes import key_of
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX

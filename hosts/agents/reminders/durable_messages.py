@@ -22,7 +22,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-from quorate.hosts.agents.reminders.host import DeliveryHost
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Fired, fire
 from quorate.hosts.agents.reminders.retries import stored_retry
 from quorate.hosts.model.durable import fitting_id

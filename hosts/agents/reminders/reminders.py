@@ -21,7 +21,7 @@ from quorate.hosts.agents.reminders import due_times, metadata
 from quorate.hosts.agents.reminders.dead_letters import keep_dead_hook
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-from quorate.hosts.agents.reminders.host import open_turn
+from quorate.hosts.agents.reminders.host_interface import open_turn
 from quorate.hosts.agents.reminders.retries import stored_retry
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import DurableMessage

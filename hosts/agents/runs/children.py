@@ -37,8 +37,8 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.stored_values import VALUE_BYTES_MAX
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command

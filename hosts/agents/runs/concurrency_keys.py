@@ -1,7 +1,7 @@
 """The rows that limit how many runs with the same key are open at once. No I/O.
 
 A run with a key has a place from when it is due until it has ended. The place is either a slot or
-a position in the key's queue. `key_admission.py` turns positions into slots.
+a position in the key's queue. `concurrency_slots.py` turns positions into slots.
 
 Invariants: a key's count equals its places that are slots, and changes only in the transaction that
 changes them. A slot is freed only while its run has ended. A key without runs has no rows.
@@ -18,7 +18,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, read_run, waking
 from quorate.hosts.model.durable import check_key_limit
-from quorate.hosts.model.stored_values import check_id
+from quorate.hosts.model.value_validation import check_id
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

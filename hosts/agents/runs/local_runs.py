@@ -40,8 +40,8 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
-from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, check_id
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, check_id
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-    from quorate.hosts.agents.reminders.host import DeliveryHost
+    from quorate.hosts.agents.reminders.host_interface import DeliveryHost
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks

@@ -26,7 +26,7 @@ from quorate.hosts.agents.runs.rows import (
     read_events,
     read_pieces,
 )
-from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, encoded
+from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

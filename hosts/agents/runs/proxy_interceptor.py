@@ -20,14 +20,14 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_step,
 )
 from quorate.hosts.agents.runs.children import Child
-from quorate.hosts.agents.runs.result_notes import read_result
+from quorate.hosts.agents.runs.result_metadata import read_result
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.stored_values import check_id
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.value_validation import check_id
 
 if TYPE_CHECKING:
     from quorate.hosts.model.classes import Method

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, RunStarted, UsageError
-from quorate.core.group.coordination_rows import check_number
+from quorate.core.group.coordination_state import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
 from quorate.core.pagination import LocalPages, Page, Pages, paged
@@ -34,7 +34,7 @@ from quorate.hosts.agents.runs.sliced_pages import SlicedPages, read_in_slices
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.stored_values import check_id, check_size
+from quorate.hosts.model.value_validation import check_id, check_size
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory

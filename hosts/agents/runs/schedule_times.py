@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from quorate.hosts.agents.runs.calendar import next_due_ms
+from quorate.hosts.agents.runs.cron import next_due_ms
 
 TOLERANCE_MS: Final = 500
 """A larger change between the wall clock and cluster time means that the wall clock was set."""

@@ -22,7 +22,7 @@ from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
-from quorate.hosts.agents.runs.result_notes import note_of
+from quorate.hosts.agents.runs.result_metadata import note_of
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
@@ -33,8 +33,8 @@ from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.model.event_loop_affinity import needs_loop
 from quorate.hosts.model.failures import as_agent_error, trace_of
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.stored_values import VALUE_BYTES_MAX, encoded
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

@@ -15,7 +15,7 @@ from quorate.core import codec
 from quorate.core.errors import NotFound, QuorateError, StepsChanged, Unavailable, UsageError
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.counters import events_since
-from quorate.hosts.agents.runs.result_notes import with_note
+from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import (
     OVER,
     OWN,
@@ -36,7 +36,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of
-from quorate.hosts.model.stored_values import loaded
+from quorate.hosts.model.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
-from quorate.consistency.cache.views import Layer, persistent, shared
+from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.crdt_factories import TypedKeys
@@ -23,6 +23,7 @@ from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
 from quorate.hosts.agents.state.commit import Committer
 from quorate.hosts.agents.state.event_logs import AgentLogs, Turns
+from quorate.hosts.agents.state.host_resources import token_of
 from quorate.hosts.agents.state.memory import AgentMemory, Undo
 from quorate.hosts.agents.state.options import (
     ReadOptions,
@@ -34,7 +35,6 @@ from quorate.hosts.agents.state.options import (
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded
 from quorate.hosts.agents.state.receipts import TurnReceipt
-from quorate.hosts.agents.state.shared import token_of
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.turn import current_turn
 

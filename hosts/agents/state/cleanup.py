@@ -20,8 +20,8 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.state.deduplication import forget_old
+from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
-from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext

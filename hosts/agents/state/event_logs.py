@@ -37,7 +37,7 @@ from quorate.hosts.agents.state.reads import StateReads
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 
 if TYPE_CHECKING:
-    from quorate.consistency.store.views import View
+    from quorate.consistency.store.visible_state import View
     from quorate.hosts.agents.state.buffer import TurnBuffer
 
 LOGS_MAX: Final = 1000

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from quorate.consistency.cache.local import LocalLayer
+from quorate.consistency.cache.host_local_map import LocalLayer
 
 ENTRIES_MAX: Final = 100_000
 _MISSING: Final = object()

@@ -13,7 +13,7 @@ from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
-from quorate.consistency.store.views import REGISTER, View, strong_view
+from quorate.consistency.store.visible_state import REGISTER, View, strong_view
 from quorate.consistency.strong_plane import StrongRecord
 from quorate.core import codec
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
@@ -22,7 +22,7 @@ from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.stored_values import loaded
+from quorate.hosts.model.value_validation import loaded
 
 # --------------------------------------------------------------------------------------------------
 # Reads an agent's state: first the current turn's writes, and then the stored values.

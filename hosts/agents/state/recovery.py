@@ -21,13 +21,13 @@ from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
+from quorate.hosts.agents.state.failover_report import RecoveryReport
+from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, TURN
 from quorate.hosts.agents.state.marker_scan import MarkerScan, entry_at, find_last, find_own
 from quorate.hosts.agents.state.markers import TurnMark, turn_mark
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
-from quorate.hosts.agents.state.reports import RecoveryReport
-from quorate.hosts.agents.state.shared import SharedState
 
 if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext

@@ -9,11 +9,11 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.cleanup import Cleanup, StateSweeper
+from quorate.hosts.agents.state.failover_report import RecoveryReport
+from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, scope_of
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
-from quorate.hosts.agents.state.reports import RecoveryReport
-from quorate.hosts.agents.state.shared import SharedState
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 

@@ -46,7 +46,7 @@ from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.values import Question
 from quorate.hosts.ai.web.protocol import ChatPost, Content, Decision, Json, Protocol, field_of
-from quorate.hosts.ai.web.response import END, AnswerResponse, SseId, digest, hash_of, public_text
+from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, SseId, digest, hash_of, public_text
 from quorate.hosts.ai.web.writer import Writer
 
 BODY_BYTES_MAX: Final = 16 << 20

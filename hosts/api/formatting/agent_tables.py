@@ -6,8 +6,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from quorate.hosts.api.formatting.escaping import line
 from quorate.hosts.api.formatting.tables import table
-from quorate.hosts.api.formatting.terminal import line
 
 VALUE_CHARS_MAX = 100
 

@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from quorate.hosts.api.formatting.escaping import line, lines
 from quorate.hosts.api.formatting.tables import table
-from quorate.hosts.api.formatting.terminal import line, lines
 
 RESULT_CHARS_MAX: Final = 80
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from quorate.hosts.api.formatting.escaping import line
 from quorate.hosts.api.formatting.tables import table
-from quorate.hosts.api.formatting.terminal import line
 
 VALUE_CHARS_MAX = 60
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, cast
 
-from quorate.hosts.api.formatting.terminal import line, word
+from quorate.hosts.api.formatting.escaping import line, word
 
 CONNECTED: dict[object, str] = {True: "connected", False: "not connected"}
 

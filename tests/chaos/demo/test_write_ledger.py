@@ -8,7 +8,7 @@ import pytest
 
 from quorate.chaos.demo.write_ledger import Copy, Ledger, Ranges
 from quorate.chaos.demo.write_workload import key_of, prefix_of, value_of
-from quorate.chaos.process import lines
+from quorate.chaos.process import json_lines
 
 pytestmark = pytest.mark.processes
 
@@ -91,10 +91,10 @@ def test_ranges_merge_what_follows_and_keep_gaps() -> None:
 
 
 def test_a_line_cut_off_by_a_kill_is_dropped_and_a_whole_one_is_read() -> None:
-    line = lines.encode("acks", acked=[["a", 0, 1]])
-    assert lines.decode(line) == {"k": "acks", "acked": [["a", 0, 1]]}
-    assert lines.decode(line[:-5]) is None
-    assert lines.decode(b"7\n") is None
+    line = json_lines.encode("acks", acked=[["a", 0, 1]])
+    assert json_lines.decode(line) == {"k": "acks", "acked": [["a", 0, 1]]}
+    assert json_lines.decode(line[:-5]) is None
+    assert json_lines.decode(b"7\n") is None
 
 
 def test_a_key_is_found_under_its_thousand() -> None:

@@ -15,7 +15,7 @@ from quorate.chaos.experiment.examples import FOLDER, copy_example, examples
 from quorate.chaos.experiment.loader import load
 from quorate.chaos.experiment.model import Action
 from quorate.chaos.experiment.parse_timeline import parse_action
-from quorate.chaos.experiment.source import ExperimentError, Source
+from quorate.chaos.experiment.source_text import ExperimentError, Source
 
 GOOD = """\
 hosts = ["a", "b", "c"]  # caf\u00e9

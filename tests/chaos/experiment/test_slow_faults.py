@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.experiment.live import LiveStage
 from quorate.chaos.experiment.loader import load
-from quorate.chaos.experiment.source import ExperimentError
+from quorate.chaos.experiment.source_text import ExperimentError
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.report.run_data import RunData, read_folder

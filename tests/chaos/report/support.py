@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass, field
 from html.parser import HTMLParser
 
-from quorate.chaos.report.faults import Fault, Pair
+from quorate.chaos.report.fault_spans import Fault, Pair
 from quorate.chaos.report.run_data import Call, RunData, recorded
 from quorate.consistency.check.history import Operation
 

@@ -7,9 +7,9 @@ import json
 import pytest
 
 from quorate.chaos.report import chart_data, recovery
-from quorate.chaos.report import faults as facts
-from quorate.chaos.report.grid import BUCKETS_MAX, grid
-from quorate.chaos.report.lanes import lanes, natural
+from quorate.chaos.report import fault_spans as facts
+from quorate.chaos.report.time_buckets import BUCKETS_MAX, grid
+from quorate.chaos.report.timeline_layout import lanes, natural
 from quorate.core.histogram import percentile
 from tests.chaos.report.support import call, fault, struck
 

@@ -12,7 +12,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import history_reader
-from quorate.core.machine import events
+from quorate.core.machine import watch_history
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 
@@ -102,7 +102,7 @@ async def test_shared_pages_are_bounded_and_hide_no_compaction(
         await take(host.kv.watch("key/", from_revision=1), 3000, [])
         pages = host.group.history._pages
         assert 0 < len(pages) <= 3
-        monkeypatch.setattr(events.EventLog, "oldest_revision", 3000)
+        monkeypatch.setattr(watch_history.EventLog, "oldest_revision", 3000)
         with pytest.raises(quorate.Compacted):
             await anext(host.kv.watch("key/", from_revision=pages[0].first))
 

@@ -16,8 +16,8 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.consistency.store import request_ids as store_ids
-from quorate.core.group import request_tracker
-from quorate.core.group.request_tracker import RequestTracker
+from quorate.core.group import request_id_release
+from quorate.core.group.request_id_release import RequestTracker
 from quorate.core.machine import ops
 from quorate.core.machine import request_ids as group_ids
 from quorate.hosts.health import report
@@ -220,7 +220,7 @@ async def test_nothing_is_forgotten_before_the_switch() -> None:
 
 @pytest.mark.runner(run=run)
 async def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(request_tracker, "TRACKED_IDS_MAX", 2)
+    monkeypatch.setattr(request_id_release, "TRACKED_IDS_MAX", 2)
     async with VirtualCluster.local(1) as cluster:
         await asyncio.sleep(3)
         store = cluster.hosts["a"].store("carts")

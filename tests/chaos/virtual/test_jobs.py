@@ -6,7 +6,7 @@ import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.features import JobsSubject
+from quorate.chaos.virtual.feature_subjects import JobsSubject
 from quorate.chaos.virtual.run import Run
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.workers import Workers

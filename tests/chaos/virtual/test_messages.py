@@ -11,7 +11,7 @@ import pytest
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.features import MessagesSubject
+from quorate.chaos.virtual.feature_subjects import MessagesSubject
 from quorate.chaos.virtual.run import Run
 
 MUTANTS = virtual_mutants("messages")

@@ -11,7 +11,7 @@ from quorate.consistency.replica.key_states import StoreStates
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.hosts.agents.activation import attempts
+from quorate.hosts.agents.activation import failed_turns
 from quorate.hosts.agents.state.reads import StateReads
 from tests.chaos.virtual.owners import KEYS, collect_tombstones, increment, stall_replication
 from tests.consistency.store.sides import isolate, key_owned, rejoin, running
@@ -244,5 +244,5 @@ def message_outlasts_unreachable_state(monkeypatch):
 
 def test_unreachable_agent_state_does_not_use_up_attempts(monkeypatch):
     assert message_outlasts_unreachable_state(monkeypatch)
-    monkeypatch.setattr(attempts, "out_of_reach", {})
+    monkeypatch.setattr(failed_turns, "out_of_reach", {})
     assert not message_outlasts_unreachable_state(monkeypatch)

@@ -18,9 +18,9 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store import request_ids
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.core.group import request_id_expiry
+from quorate.core.group.command_versions import COMMANDS
 from quorate.core.group.idempotency import key_of
 from quorate.core.group.txn import Then, get, put
-from quorate.core.group.versions import COMMANDS
 from quorate.core.machine.commands import RELEASED_VERSION
 from quorate.hosts.runtime.runtime import Runtime
 from tests.chaos.virtual.support import FAST, run, run_seeded

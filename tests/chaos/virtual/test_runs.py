@@ -13,7 +13,7 @@ import quorate
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.features import RunsSubject
+from quorate.chaos.virtual.feature_subjects import RunsSubject
 from quorate.chaos.virtual.run import Run
 from quorate.core import codec
 from tests.core.group.guards.hosts import cut_off, heal

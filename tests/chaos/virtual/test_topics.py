@@ -6,7 +6,7 @@ import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.features import TopicsSubject
+from quorate.chaos.virtual.feature_subjects import TopicsSubject
 from quorate.chaos.virtual.run import Run
 
 MUTANTS = virtual_mutants("topics")

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.testing import VirtualRun
+from quorate.chaos.virtual.cluster_fixture import VirtualRun
 from quorate.core.group.leases import Lease
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.pytest_plugin import FAST

@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate import Retry
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.hosts.agents.activation import attempts
+from quorate.hosts.agents.activation import failed_turns
 from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.reminders import failure_counts
 from tests.combined.attempts.support import pause
@@ -221,7 +221,7 @@ def test_without_keepalives_a_slow_method_is_repeated_but_ends(monkeypatch):
 
 
 def test_without_labels_the_sender_cannot_count_unavailable_errors(monkeypatch):
-    monkeypatch.setattr(attempts, "counts", lambda *_: False)
+    monkeypatch.setattr(failed_turns, "counts", lambda *_: False)
     count, dead = outcome("at_least_once", FAILURES["unavailable"][0], 20)
     assert count > 3 and not dead
 

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from quorate.consistency.store.backlog import StoreBacklog
+from quorate.consistency.store.admission import StoreBacklog
 from tests.combined.overload.load import at_once, counted, offer
 from tests.combined.overload.support import VALUE, on_follower
 

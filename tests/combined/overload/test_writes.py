@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.core.group import backlog, proposer
+from quorate.core.group import admission, proposer
 from quorate.core.group.send_window import SendWindow
 from quorate.core.wire import pacer
 from quorate.hosts.stalls import leader_check
@@ -59,7 +59,7 @@ def test_goodput_holds_and_other_flows_stay_quick(kind, factor):
 
 
 def test_injected_bug_one_line_for_all_delays_other_namespaces(monkeypatch):
-    monkeypatch.setattr(backlog, "flow_of", lambda command: None)
+    monkeypatch.setattr(admission, "flow_of", lambda command: None)
     _, _, light = on_follower(beside_a_light_flow(WRITES["kv"], 10))
     assert counted(light).keys() != {"ok"}
 

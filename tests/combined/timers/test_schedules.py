@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs import calendar, schedule_times
+from quorate.hosts.agents.runs import cron, schedule_times
 from quorate.hosts.agents.runs.schedule_times import Now, ScheduleRow
 from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
 from tests.hosts.agents.runs.hosts import pause
@@ -110,9 +110,9 @@ def test_a_time_that_an_earlier_release_planned_far_ahead_is_corrected(every):
 async def test_a_schedule_that_cannot_start_is_reported_and_retried(monkeypatch):
     async with ticking(1, interval=2, cron=EVERY_TWO_SECONDS) as (cluster, ticks):
         error_log = cluster.hosts["a"].group.error_log
-        zone = calendar.ZoneInfo
+        zone = cron.ZoneInfo
         with monkeypatch.context() as patch:  # as on a host without that zone
-            patch.setattr(calendar, "ZoneInfo", lambda tz: zone(tz.replace("Berlin", "None")))
+            patch.setattr(cron, "ZoneInfo", lambda tz: zone(tz.replace("Berlin", "None")))
             await pause(19)
             (failing,) = error_log.current()
             assert "'cron'" in failing["what"] and "time zone" in failing["error"]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.consistency.check.model_names import MODELS
 from quorate.consistency.check.models import CHECKERS, Options, check
-from quorate.consistency.check.names import MODELS
 from tests.consistency.check import known_graph, known_linear, known_weak
 from tests.consistency.check.history_builder import Case, history
 

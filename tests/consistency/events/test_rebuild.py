@@ -11,9 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.consistency.events import fold_runner
-from quorate.consistency.events import folds as folds_module
+from quorate.consistency.events import snapshot_policy as folds_module
 from quorate.consistency.events.event import STRONG, Event, Keys
-from quorate.consistency.events.folds import (
+from quorate.consistency.events.snapshot_policy import (
     SLOTS,
     Snapshot,
     SnapshotSchedule,

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.replica import batches, outgoing, routes
+from quorate.consistency.replica import batches, outgoing, recipients
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.ring.placement import Ring
 from tests.consistency.replica.replica_tools import ReplicaCluster
@@ -118,7 +118,7 @@ def test_all_hosts_converge_despite_lost_messages_and_restarts(
 ) -> None:
     rng = random.Random(seed)
     if seed % 2:
-        monkeypatch.setattr(routes, "ROUTES_BYTES_MAX", 2_000)
+        monkeypatch.setattr(recipients, "ROUTES_BYTES_MAX", 2_000)
         monkeypatch.setattr(outgoing, "ROUTED_RECORDS_MAX", 2)
     town = town_of(5, SLOW, replicas=1 + seed % 3)
     town.lose = lambda source, target, sent: sent["k"] in ("push", "ack") and rng.random() < 0.1

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate import Siblings, UsageError, WrongType
-from quorate.consistency.store import shadowed_values, views
+from quorate.consistency.store import shadowed_values, visible_state
 from quorate.consistency.store.shadowed_values import ShadowedValues
 from tests.consistency.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
@@ -84,7 +84,7 @@ def test_a_crdt_and_a_strong_write_end_with_one_type_and_a_conflict(size):
 
 
 def test_a_type_that_follows_the_stamps_is_caught(monkeypatch):
-    for module in (views, shadowed_values):
+    for module in (visible_state, shadowed_values):
         monkeypatch.setattr(module, "hides_crdt", lambda record, state: record.stamp >= state.stamp)
     with pytest.raises(AssertionError):
         run_scenario(crdt_meets_strong_write(3, ["pn_counter"]))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorate import UsageError
-from quorate.core.group import coordination_rows, namespaces
+from quorate.core.group import coordination_state, namespaces
+from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient, Problem
-from quorate.hosts.cli.paths import path
 from tests.consistency.store.sides import running
 from tests.hosts.admin.real_hosts import served
 from tests.scenarios import run_real, run_scenario
@@ -31,9 +31,9 @@ async def namespaces_in_use_are_refused():
 def test_reserved_namespaces_are_refused_and_similar_names_are_not():
     run_scenario(namespaces_in_use_are_refused())
     assert namespaces.CALLER_MAINTAINED == (
-        coordination_rows.LIMITS,
-        coordination_rows.BREAKERS,
-        coordination_rows.BARRIERS,
+        coordination_state.LIMITS,
+        coordination_state.BREAKERS,
+        coordination_state.BARRIERS,
     )
 
 

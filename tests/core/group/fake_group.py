@@ -21,7 +21,7 @@ from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.leases import Leases
 from quorate.core.group.locks import Lock
 from quorate.core.group.loop_guard import LoopGuard
-from quorate.core.group.registry import Registry
+from quorate.core.group.name_registry import Registry
 from quorate.core.machine.machine import Machine
 from quorate.core.raft.reject_reasons import Refusal
 from tests.core.machine.dict_store import DictStore

@@ -7,11 +7,11 @@ import pytest
 from quorate.core import codec
 from quorate.core.errors import Compacted
 from quorate.core.machine import commands as c
-from quorate.core.machine import events
-from quorate.core.machine.events import LIMIT_KEY, LIMIT_NAMESPACE, EventLog
+from quorate.core.machine import watch_history
 from quorate.core.machine.limits import EVENTS_KEEP_BYTES, EVENTS_ROW_BYTES
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import EVENTS, META
+from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE, EventLog
 from quorate.core.machine.write_batch import STEPS, TOPICS
 from tests.core.machine.harness import MachineHarness, replay
 
@@ -91,8 +91,8 @@ def test_the_long_history_of_an_earlier_release_shrinks_in_bounded_steps(monkeyp
     meta = codec.loads(harness.store.get(META, META_KEY))
     del meta["events_bytes"], meta["events_trimming"]
     harness.store.put(META, META_KEY, codec.dumps(meta))
-    monkeypatch.setattr(events, "EVENTS_KEEP_BYTES", 200 * KIB)
-    monkeypatch.setattr(events, "EVENTS_TRIM_BYTES", 100 * KIB)
+    monkeypatch.setattr(watch_history, "EVENTS_KEEP_BYTES", 200 * KIB)
+    monkeypatch.setattr(watch_history, "EVENTS_TRIM_BYTES", 100 * KIB)
     harness.machine.reload()
     while harness.machine.is_trimming_events:
         before = stored_bytes(harness)

@@ -13,7 +13,7 @@ import pytest
 
 from quorate.core.errors import Compacted
 from quorate.core.machine import commands as c
-from quorate.core.machine import events
+from quorate.core.machine import watch_history
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import WatchFilter
 from tests.core.machine.harness import MachineHarness
@@ -56,8 +56,8 @@ def test_live_watchers_do_not_touch_the_store() -> None:
 
 
 def test_memory_and_store_return_the_same_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "EVENTS_RING_EVENTS", 10)
-    monkeypatch.setattr(events, "EVENTS_ROW_BYTES", 60)
+    monkeypatch.setattr(watch_history, "EVENTS_RING_EVENTS", 10)
+    monkeypatch.setattr(watch_history, "EVENTS_ROW_BYTES", 60)
     harness = MachineHarness()
     for at in range(30):
         harness.run(c.put(f"k{at}", b"v"), c.txn([], [c.put("x", b""), c.put("y", b"")]))

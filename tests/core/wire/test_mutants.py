@@ -31,8 +31,8 @@ from tests.core.wire import (
     hosts,
     test_frames,
     test_hostile,
-    test_links,
     test_mesh,
+    test_mesh_interface,
     test_misbehaving_peers,
     test_renewal,
     test_send_queues,
@@ -160,12 +160,15 @@ def in_a_folder(scenario: Callable[[Path], object]) -> Callable[[], object]:
 
 
 SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
-    (no_twins, test_links.test_two_processes_with_one_id_are_detected_and_both_are_notified),
+    (
+        no_twins,
+        test_mesh_interface.test_two_processes_with_one_id_are_detected_and_both_are_notified,
+    ),
     (
         forget_acks,
-        test_links.test_a_one_way_cut_shows_on_both_sides_and_the_good_way_does_not_flap,
+        test_mesh_interface.test_a_one_way_cut_shows_on_both_sides_and_the_good_way_does_not_flap,
     ),
-    (forget_own_sleep, test_links.test_a_host_that_itself_slept_does_not_blame_its_links),
+    (forget_own_sleep, test_mesh_interface.test_a_host_that_itself_slept_does_not_blame_its_links),
     (
         late_bytes,
         test_misbehaving_peers.test_a_connection_of_the_same_process_replaces_the_older_one_and_its_bytes_are_dead,

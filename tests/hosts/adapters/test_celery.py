@@ -8,8 +8,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.adapters.celery.client_connection import parse
 from quorate.hosts.adapters.celery.consumers import JobConsumer, decide
-from quorate.hosts.adapters.celery.link import parse
 from quorate.hosts.queues.broker_api import fresh_for_s, was_delivered_before
 from quorate.hosts.queues.capacity import Capacity
 from tests.hosts.agents.runs.hosts import pause

@@ -14,7 +14,7 @@ from agents.memory import Session
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.group import Group
-from quorate.hosts.adapters import openai_agents, rows
+from quorate.hosts.adapters import kv_helpers, openai_agents
 from quorate.key_value import QuorateStore
 from quorate.openai_agents import QuorateSession
 from tests.hosts.adapters import contracts
@@ -63,8 +63,8 @@ def test_callers_share_a_session() -> None:
 
 
 def test_injected_bug_the_head_is_not_compared(monkeypatch) -> None:
-    txn = rows.Rows.txn
-    monkeypatch.setattr(rows.Rows, "txn", lambda self, *parts: txn(self, parts[-1]))
+    txn = kv_helpers.Rows.txn
+    monkeypatch.setattr(kv_helpers.Rows, "txn", lambda self, *parts: txn(self, parts[-1]))
     with pytest.raises(AssertionError):
         on_hosts(share, 3)
 
@@ -96,11 +96,11 @@ def test_a_read_of_several_pages_sees_one_state(monkeypatch, is_checked: bool) -
         monkeypatch.setattr(QuorateSession, "_check_no_removal", lambda *_: elapse(0))
 
     async def story(host: quorate.Host) -> None:
-        session, page = QuorateSession("s", host), rows.Rows.page
+        session, page = QuorateSession("s", host), kv_helpers.Rows.page
 
         async def page_then_change(*args: Any, **options: Any) -> Any:
             found = await page(*args, **options)
-            monkeypatch.setattr(rows.Rows, "page", page)
+            monkeypatch.setattr(kv_helpers.Rows, "page", page)
             await session.pop_item()
             await session.pop_item()
             await session.add_items(said("new"))
@@ -108,7 +108,7 @@ def test_a_read_of_several_pages_sees_one_state(monkeypatch, is_checked: bool) -
 
         for number in range(3):
             await session.add_items(said(number))
-        monkeypatch.setattr(rows.Rows, "page", page_then_change)
+        monkeypatch.setattr(kv_helpers.Rows, "page", page_then_change)
         assert await session.get_items() == said(0, "new", *([] if is_checked else [2]))
 
     on_hosts(story, 1)
@@ -141,7 +141,7 @@ def test_a_session_expires_whole_after_its_last_change(monkeypatch, renewal_s: f
 async def test_clearing_removes_what_an_interrupted_call_left_and_spares_new_items(
     host: quorate.Host, /, monkeypatch
 ) -> None:
-    session, folders = QuorateSession("s", host), rows.Rows.folders
+    session, folders = QuorateSession("s", host), kv_helpers.Rows.folders
     await session.add_items(said("left behind"))
     await host.kv.namespace("openai_agents").delete("s/~")
     await session.add_items(said("old"))
@@ -151,7 +151,7 @@ async def test_clearing_removes_what_an_interrupted_call_left_and_spares_new_ite
         async for folder in folders(*args):
             yield folder
 
-    monkeypatch.setattr(rows.Rows, "folders", add_first)
+    monkeypatch.setattr(kv_helpers.Rows, "folders", add_first)
     await session.clear_session()
     assert await session.get_items() == said("new") and len(await stored(host)) == 2
 

@@ -11,7 +11,7 @@ import pytest
 
 import quorate
 from quorate import AgentError, Overloaded, UsageError
-from quorate.hosts.agents.activation.pools import WAITING_CALLS_MAX, Pools
+from quorate.hosts.agents.activation.thread_pools import WAITING_CALLS_MAX, Pools
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.blocking import PoolOptions

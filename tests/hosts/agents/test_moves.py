@@ -8,7 +8,7 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentNotFound, NotFound, UsageError
-from quorate.hosts.agents.api import remote
+from quorate.hosts.agents.api import peer_requests
 from quorate.hosts.agents.migration import source
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Scribe, Shop
@@ -110,7 +110,7 @@ async def test_moves_and_labels_wait_for_a_host_that_has_just_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It has not told the group yet what it runs, or that it runs anything."""
-    for module in (remote, source):
+    for module in (peer_requests, source):
         monkeypatch.setattr(module, "COMING_S", SCENARIO_S)
 
     async with VirtualCluster.local(3, **FAST) as cluster:

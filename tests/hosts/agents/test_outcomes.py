@@ -13,10 +13,10 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.coordination_rows import Rows
+from quorate.core.group.coordination_state import Rows
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack
-from quorate.hosts.queues.retries import with_retries
+from quorate.hosts.queues.request_retries import with_retries
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.hosts.agents.messaging.routes import HeldMessages, Route
+from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.model.message import Message
 
 

@@ -6,7 +6,7 @@ from pydantic_ai.models.function import FunctionModel
 
 import quorate
 from quorate.ai import Chat, Reply
-from quorate.hosts.agents.runs import result_notes
+from quorate.hosts.agents.runs import result_metadata
 from tests.hosts.ai.models import streamed
 
 
@@ -48,7 +48,7 @@ class Advice(Chat):
 
 
 async def pad(reply: Reply) -> Reply:
-    return result_notes.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
+    return result_metadata.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
 
 
 def is_pair(answer):

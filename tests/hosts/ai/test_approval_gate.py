@@ -16,7 +16,7 @@ from pydantic_ai.toolsets import (
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.ai import approval_gate, durability
+from quorate.hosts.ai import approval_gate, durable_backend
 from tests.hosts.agents.runs.hosts import one_on_b
 from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
 from tests.scenarios import run_scenario
@@ -136,7 +136,7 @@ def test_the_name_that_the_model_sees_works_too(way, monkeypatch):
     ("target", "name", "bug", "symptom"),
     [
         (approval_gate.AskFirst, "check", lambda *_: None, "without approval"),
-        (durability, "_tool_step", lambda call: call(), "again on replay"),
+        (durable_backend, "_tool_step", lambda call: call(), "again on replay"),
     ],
 )
 def test_injected_bugs_are_caught(target, name, bug, symptom, monkeypatch):

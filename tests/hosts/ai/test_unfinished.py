@@ -13,7 +13,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 import quorate
 from quorate.ai import Chat
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.ai import conversation, draft
+from quorate.hosts.ai import conversation, partial_answer
 from quorate.hosts.ai.transcript import Transcript
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PAID, pay
@@ -122,7 +122,7 @@ def test_an_interrupted_answer_keeps_its_payment(hosts):
     [
         ("pay", {}, "the model is down", ["receipt-5"]),
         ("pay,pay", {"requests_max": 2}, "request_limit", ["receipt-5"] * 2),
-        ("pay,crash", {}, "the tool is down", ["receipt-5", draft.UNKNOWN.content]),
+        ("pay,crash", {}, "the tool is down", ["receipt-5", partial_answer.UNKNOWN.content]),
         (
             "pay,huge",
             {"when_long": "refuse", "budget": {"name": "b", "amount": 9000}},
@@ -153,7 +153,11 @@ async def test_parallel_calls_are_reported_as_finished_failed_unknown_or_not_run
         await pause(3)
         await stop(run)
         *found, failed = await results(chat)
-        assert found == [draft.UNKNOWN.content, "receipt-5", draft.NOT_RUN.content]
+        assert found == [
+            partial_answer.UNKNOWN.content,
+            "receipt-5",
+            partial_answer.NOT_RUN.content,
+        ]
         assert "not like this" in failed
 
 
@@ -169,7 +173,9 @@ async def test_a_run_that_is_cancelled_out_of_memory_keeps_its_payment(where, mo
             monkeypatch.setattr(Shop, "tools", (refund,))
         await stop(run)
         paid, *others = await results(chat)
-        assert (paid, PAID) == ("receipt-5", [5]) and set(others) <= {draft.NOT_RUN.content}
+        assert (paid, PAID) == ("receipt-5", [5]) and set(others) <= {
+            partial_answer.NOT_RUN.content
+        }
 
 
 def save_nothing(*_):
@@ -273,7 +279,7 @@ async def test_a_result_that_a_hook_redacts_does_not_reach_the_model(monkeypatch
         await pause(3)
         await stop(run)
         first, second, _ = await results(chat)
-        assert first == "redacted" and second in ("redacted", draft.WITHHELD.content)
+        assert first == "redacted" and second in ("redacted", partial_answer.WITHHELD.content)
 
 
 def test_injected_bug_drafts_are_not_saved(monkeypatch):

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate import Cluster, Host, UsageError, WrongDataFolder
-from quorate.hosts.agents.directory import overrides
+from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.datadir import diverged
 from tests.scenarios import FAST, run_real
 
@@ -61,5 +61,5 @@ async def test_a_new_group_keeps_labels_but_no_drains(tmp_path: Path, how: str) 
         quorate.recover(tmp_path / how / "a")
     async with Host("a", data=tmp_path / how / "a", **FAST) as host:
         await host.ready(30)
-        assert overrides.read(host.group, "a") == {"labels": {"zone": "eu"}}
-        assert overrides.read(host.group, "b") == {}
+        assert host_overrides.read(host.group, "a") == {"labels": {"zone": "eu"}}
+        assert host_overrides.read(host.group, "b") == {}

@@ -150,7 +150,7 @@ def test_a_client_does_not_show_the_token_of_a_url() -> None:
     with pytest.raises(ConfigError) as refused:
         quorate.connect(f"http://:{TOKEN}@127.0.0.1:1")
     assert TOKEN not in str(refused.value)
-    link = pytest.importorskip("quorate.hosts.adapters.celery.link")
+    link = pytest.importorskip("quorate.hosts.adapters.celery.client_connection")
     assert TOKEN not in repr(link.parse(f"quorate://:{TOKEN}@127.0.0.1:1"))
     with pytest.raises(ConfigError, match="percent-encode"):
         link.parse(f"quorate://:{TOKEN}/rest@127.0.0.1:1")

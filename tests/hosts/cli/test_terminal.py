@@ -11,7 +11,7 @@ import pytest
 
 from quorate import Host
 from quorate.hosts.api.formatting import agent_tables, store_tables, tables
-from quorate.hosts.api.formatting.terminal import line, lines, word
+from quorate.hosts.api.formatting.escaping import line, lines, word
 from quorate.hosts.cli.logs import LogLines
 from tests.hosts.admin.real_hosts import (
     override_status,
@@ -123,4 +123,4 @@ def test_the_command_has_one_way_to_the_terminal() -> None:
         for path in (ROOT / "hosts" / folder).glob("*.py")
         if re.search(r"(?<!\w)print\(", path.read_text(encoding="utf-8"))
     }
-    assert found == {"terminal.py"}
+    assert found == {"escaping.py"}

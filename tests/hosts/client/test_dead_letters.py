@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.hosts.admin.rpc import agents as served
-from quorate.hosts.agents.activation.attempts import GUARANTEED, RESENT
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until

@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.core.group.request_tracker import RequestTracker
+from quorate.core.group.request_id_release import RequestTracker
 from quorate.hosts.admin.rpc import connection
 from tests.hosts.client.cluster_support import Shop, connected, scenario, until
 

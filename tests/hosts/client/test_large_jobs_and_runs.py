@@ -10,8 +10,8 @@ import pytest
 import quorate
 from quorate.hosts.admin.rpc import endpoint
 from quorate.hosts.client import frames, values
+from quorate.hosts.deploy_check.backup_runs import snapshot_of
 from quorate.hosts.deploy_check.check import RunCheck
-from quorate.hosts.deploy_check.snapshot import snapshot_of
 from tests.hosts.client.cluster_support import AGAIN, PATIENT, connected, hosts, scenario
 
 pytestmark = pytest.mark.processes

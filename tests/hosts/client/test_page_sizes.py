@@ -100,7 +100,7 @@ async def fill(host):
 def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
     monkeypatch.setattr(pagination, "PAGE_BYTES_MAX", SMALL_BYTES)
     monkeypatch.setattr(job_service, "PAGE_BYTES", SMALL_BYTES)
-    monkeypatch.setattr("quorate.hosts.api.pages.LIST_BYTES_MAX", SMALL_BYTES)
+    monkeypatch.setattr("quorate.hosts.api.pagination.LIST_BYTES_MAX", SMALL_BYTES)
 
     async def scenario(cluster, client):
         host = cluster.hosts["a"]

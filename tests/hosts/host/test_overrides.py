@@ -4,8 +4,8 @@ import pytest
 
 import quorate
 from quorate.core.old_releases import OLD_RELEASE
-from quorate.hosts.agents.api import remote
-from quorate.hosts.agents.directory import overrides
+from quorate.hosts.agents.api import peer_requests
+from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.host_lease import HostLease
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import Cart, on_cluster, serve
@@ -46,7 +46,7 @@ async def test_a_restarted_host_never_publishes_overridden_settings(
     assert (row["draining"], row["labels"]["zone"], row["capacity"]["gpu"]) == (True, "file", 9)
     await host.agents.undrain()
     assert not row_of(host, "a")["draining"]
-    assert overrides.read(host.group, "a") == {}
+    assert host_overrides.read(host.group, "a") == {}
 
 
 @pytest.mark.parametrize("count", [3, 5])
@@ -92,16 +92,16 @@ async def test_a_member_that_is_added_again_has_no_overrides(cluster, /, remover
 async def test_a_host_stores_what_an_earlier_release_asks_of_it(cluster, /):
     host = cluster.hosts["a"]
     await serve(*cluster.hosts.values())
-    await host.group.requests.ask("b", remote.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1)
-    await host.group.requests.ask("b", remote.DRAIN, [900], 1)
+    await host.group.requests.ask("b", peer_requests.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1)
+    await host.group.requests.ask("b", peer_requests.DRAIN, [900], 1)
     await pause(1)
-    assert overrides.read(host.group, "b") == {"draining": True, "labels": {"zone": "eu"}}
+    assert host_overrides.read(host.group, "b") == {"draining": True, "labels": {"zone": "eu"}}
 
 
 async def test_a_host_follows_an_override_that_nobody_announces(cluster, /):
     host = cluster.hosts["a"]
     await serve(*cluster.hosts.values())
-    await overrides.store(host.group, "b", {"draining": True}, 5)
+    await host_overrides.store(host.group, "b", {"draining": True}, 5)
     await pause(1)
     assert row_of(host, "b")["draining"]
 
@@ -113,7 +113,7 @@ async def test_a_setting_that_could_not_be_published_is_not_stored(cluster, /):
         await host.agents.set_labels({"zone": "x" * (2 << 20)})
     with pytest.raises(quorate.UsageError, match="nan"):
         await host.agents.set_capacity({"gpu": float("nan")})
-    assert overrides.read(host.group, "a") == {}
+    assert host_overrides.read(host.group, "a") == {}
 
 
 async def test_a_running_host_of_an_earlier_release_cannot_be_reset(cluster, /, monkeypatch):
@@ -124,15 +124,16 @@ async def test_a_running_host_of_an_earlier_release_cannot_be_reset(cluster, /, 
     await host.agents.undrain("b")
     with pytest.raises(quorate.UsageError, match="earlier release"):
         await host.agents.reset_host("b")
-    assert overrides.read(host.group, "b") == {"labels": {"zone": "eu"}}
+    assert host_overrides.read(host.group, "b") == {"labels": {"zone": "eu"}}
     await cluster.stop_host("b")
     await pause(3)
     await host.agents.reset_host("b")
-    assert overrides.read(host.group, "b") == {}
+    assert host_overrides.read(host.group, "b") == {}
 
 
 @pytest.mark.parametrize(
-    ("method", "args"), [(remote.SETTINGS, [{"draining": True}, -1]), (remote.DRAIN, [-1])]
+    ("method", "args"),
+    [(peer_requests.SETTINGS, [{"draining": True}, -1]), (peer_requests.DRAIN, [-1])],
 )
 async def test_a_request_whose_deadline_has_passed_is_not_a_usage_error(cluster, /, method, args):
     await serve(*cluster.hosts.values())

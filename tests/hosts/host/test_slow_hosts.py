@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group.group import Group
-from quorate.core.raft import lag
+from quorate.core.raft import slow_member
 from quorate.core.raft.leadership_transfer import LeadershipTransfer
 from quorate.hosts.admin.health import not_ready_reason
 from quorate.hosts.admin.rpc.group import can_serve
@@ -214,7 +214,7 @@ def test_agents_leave_a_follower_with_a_slow_disk():
 
 
 def test_injected_blindness_to_lag_keeps_the_agents_on_the_slow_follower(monkeypatch):
-    monkeypatch.setattr(lag.LagMonitor, "_stall", lambda self, why: None)
+    monkeypatch.setattr(slow_member.LagMonitor, "_stall", lambda self, why: None)
     assert run(stall_follower())
 
 

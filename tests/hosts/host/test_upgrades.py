@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.core.group.versions import CommandVersions
+from quorate.core.group.command_versions import CommandVersions
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.peer_metadata import checked
 from quorate.hosts.api.formatting import tables

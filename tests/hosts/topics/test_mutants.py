@@ -5,7 +5,7 @@ import pytest
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.topics.publisher import Publisher
 from quorate.hosts.topics.retention import Retention
-from quorate.hosts.topics.subjects import SubjectIndex
+from quorate.hosts.topics.subject_index import SubjectIndex
 from tests.hosts.topics import test_agents, test_consumer_groups, test_packs, test_watches
 
 

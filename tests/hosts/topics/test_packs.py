@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 import quorate
-from quorate.core.group.versions import CommandVersions
+from quorate.core.group.command_versions import CommandVersions
 from quorate.hosts.topics import rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, read, scenario, values

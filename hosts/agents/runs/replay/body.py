@@ -29,7 +29,7 @@ from quorate.hosts.agents.runs.replay.scheduler import outside_context
 from quorate.hosts.agents.runs.replay.sequencer import TIMEOUT_MIN_S, Sequencer
 from quorate.hosts.agents.runs.replay.tasks import BodyTask
 from quorate.hosts.agents.runs.replay.version_markers import Patches
-from quorate.hosts.agents.runs.result_notes import note_of, read_result, with_note
+from quorate.hosts.agents.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.agents.runs.rows import (
     ENDING,
     WARNING,
@@ -42,7 +42,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.stored_values import encoded
+from quorate.hosts.model.value_validation import encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel

@@ -15,7 +15,7 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
-from quorate.hosts.agents.runs.replay.arguments import checksum
+from quorate.hosts.agents.runs.replay.argument_checksum import checksum
 from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from quorate.chaos.live.faults.catalogue import FAULTS
+from quorate.chaos.live.nemesis.effect_check import reasons_against, without_effect
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import plan_of
-from quorate.chaos.live.nemesis.validate import reasons_against, without_effect
 from quorate.core.errors import UsageError
 from tests.chaos.live.faults.fake import FakeCluster
 from tests.core.group.virtual import run_virtual

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.live.runner.manual import BY_NEMESIS, FaultLog
-from quorate.chaos.report.faults import spans
+from quorate.chaos.report.fault_spans import spans
 
 HOLE = Condition("black_hole")
 

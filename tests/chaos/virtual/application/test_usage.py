@@ -10,7 +10,7 @@ import pytest
 
 import quorate
 from quorate.chaos.application import replay
-from quorate.chaos.virtual.testing import VirtualRun
+from quorate.chaos.virtual.cluster_fixture import VirtualRun
 from quorate.core.errors import ConfigError
 from tests.chaos.virtual.application.running import run_pytest
 

@@ -11,7 +11,7 @@ from quorate.chaos.virtual.time import EPOCH_S
 from quorate.core.clock import SystemClock
 from quorate.core.group import request_id_expiry, time_keeper
 from quorate.core.group.cluster_time import ClusterTime
-from quorate.core.group.versions import COMMANDS
+from quorate.core.group.command_versions import COMMANDS
 from quorate.core.machine.timekeeping import TimeRecord
 from quorate.core.version import COMMAND_VERSION
 from quorate.hosts.runtime import runtime

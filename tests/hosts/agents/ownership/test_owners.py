@@ -10,7 +10,7 @@ import pytest
 from quorate.core.errors import LimitExceeded, OwnerDead, UsageError
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.ownership import reasons
+from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_leases import OWNER_LEASE_S
 from tests.hosts.agents.ownership.fake_cluster import OwnershipCluster, begin, run_on_fakes, session
 
@@ -237,10 +237,10 @@ async def test_invalid_owner_arguments_are_refused(harness: OwnershipCluster, /)
 
 def test_a_stop_reason_describes_the_owner_if_it_is_known() -> None:
     texts = {7: "task 'job' of host 'a' (done)"}
-    assert reasons.explained("owner lease:7 ended", texts.get) == (
+    assert stop_reasons.explained("owner lease:7 ended", texts.get) == (
         "owner task 'job' of host 'a' (done) ended"
     )
-    assert reasons.explained("linked: x: owner lease:8 ended", texts.get) == (
+    assert stop_reasons.explained("linked: x: owner lease:8 ended", texts.get) == (
         "linked: x: owner lease:8 ended"
     )
-    assert reasons.task_end("task 'x'", None, cancelled=True) == "task 'x' (cancelled)"
+    assert stop_reasons.task_end("task 'x'", None, cancelled=True) == "task 'x' (cancelled)"

@@ -20,7 +20,7 @@ from quorate.hosts.agents.placement.placement import Placement
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import LoadSample
-from quorate.hosts.model.spec import Spec
+from quorate.hosts.model.start_spec import Spec
 from tests.core.group.fake_group import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 

@@ -25,7 +25,7 @@ from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.reminders.host import DeliveryHost
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
@@ -33,7 +33,7 @@ from quorate.hosts.model.context import AgentSettings
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
-from quorate.hosts.model.spec import spec_of
+from quorate.hosts.model.start_spec import spec_of
 from quorate.hosts.model.turn import Turn, current_turn
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual

@@ -8,8 +8,8 @@ from contextlib import nullcontext, suppress
 import pytest
 
 import quorate
+from quorate.hosts.deploy_check.backup_runs import Snapshot
 from quorate.hosts.deploy_check.check import RunCheck
-from quorate.hosts.deploy_check.snapshot import Snapshot
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,

@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.runs import concurrency_keys
-from quorate.hosts.agents.runs.key_admission import Admissions
+from quorate.hosts.agents.runs.concurrency_slots import Admissions
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 

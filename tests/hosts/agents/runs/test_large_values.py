@@ -6,8 +6,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.large_values import LargeValueTransfer
-from quorate.core.group.versions import CommandVersions
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.directory.hosts import AgentHosts

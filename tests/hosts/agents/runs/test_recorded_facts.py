@@ -12,7 +12,7 @@ import quorate
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay import wait_for
-from quorate.hosts.agents.runs.replay.arguments import checksum
+from quorate.hosts.agents.runs.replay.argument_checksum import checksum
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.rows import STEPS, step_key

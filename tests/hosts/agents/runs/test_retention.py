@@ -6,7 +6,7 @@ import pytest
 
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Refused, UsageError
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.versions import CommandVersions
+from quorate.core.group.command_versions import CommandVersions
 from quorate.hosts.agents.runs import concurrency_keys, retention, rows
 from quorate.hosts.agents.runs.run import Run
 from tests.hosts.agents.runs.hosts import pause

@@ -1,0 +1,91 @@
+"""Writes a report folder: Markdown for each result, PNG and SVG plots, and one HTML page.
+
+A plot without data is skipped, and a message names it. The HTML file is self-contained.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from matplotlib.figure import Figure
+
+from quorate.bench.plots import case_plots, style, tradeoff
+from quorate.bench.plots.page import RenderedResult, page
+from quorate.bench.report.blocks import Block, Heading, Prose, as_markdown
+from quorate.bench.report.document import report
+from quorate.bench.results_file import NotWritten, put_in_place
+
+PAGE = "report.html"
+
+
+class Picture(NamedTuple):
+    """A plot. It requires at least one of the benchmarks in `needs`."""
+
+    name: str
+    title: str
+    draw: Callable[[dict[str, Any]], Figure | None]
+    needs: str
+
+
+PICTURES = (
+    Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "tradeoffs"),
+    Picture("delays", "With a delay on every link", case_plots.delays, "delays"),
+    Picture("partition", "During a network partition", case_plots.partition, "partition"),
+    Picture("staleness", "How stale reads are", case_plots.staleness, "staleness"),
+    Picture("paced", "At a fixed rate", case_plots.paced, "paced"),
+    Picture("overload", "Under overload", case_plots.overload, "overload"),
+    Picture("growth", "Cost by number of items", case_plots.growth, "growth"),
+    Picture("hosts", "Strong writes by number of hosts", case_plots.hosts, "growth"),
+    Picture("sizes", "Cost by value size", case_plots.sizes, "sizes"),
+    Picture(
+        "times",
+        "Recovery and move times",
+        case_plots.times,
+        "failover, transfer, heal, agents_moves",
+    ),
+)
+
+
+def write(results: dict[str, dict[str, Any]], folder: Path) -> list[str]:
+    """Write the named results to `folder` and return lines to print. Raises `NotWritten`."""
+    messages: list[str] = []
+    shown: list[RenderedResult] = []
+    for name, result in results.items():
+        blocks = report(result)
+        command = result.get("command", "")
+        opening: list[Block] = [Heading(name, 1), Prose([f"Made by `{command}`."])]
+        drawn: list[tuple[str, str]] = []
+        missing: list[str] = []
+        for picture in PICTURES:
+            made = style.drawn(picture.draw, result["results"])
+            if made is None:
+                missing.append(f"{picture.title} (needs {picture.needs})")
+                continue
+            stem = f"{name}-{picture.name}"
+            drawn.append((picture.title, save(made, folder, stem)))
+            opening.append(Prose([f"![{picture.title}]({stem}.svg)"]))
+            messages += [f"{folder / stem}.png, .svg: {picture.title}"]
+        put_in_place(folder / f"{name}.md", as_markdown([*opening, *blocks]) + "\n")
+        messages += [f"{folder / name}.md", *(f"{name} has nothing for: {one}" for one in missing)]
+        shown.append(RenderedResult(name, result, blocks, drawn))
+    put_in_place(folder / PAGE, page(shown))
+    return [*messages, f"{folder / PAGE}"]
+
+
+def save(made: Figure, folder: Path, stem: str) -> str:
+    """Write a figure as PNG and as SVG, and return the SVG. Raises `NotWritten`."""
+    svg = style.as_svg(made, stem)
+    _put_bytes(folder / f"{stem}.png", style.as_png(made))
+    put_in_place(folder / f"{stem}.svg", svg)
+    return svg
+
+
+def _put_bytes(path: Path, content: bytes) -> None:
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    except OSError as error:
+        path.unlink(missing_ok=True)
+        raise NotWritten(f"{path} could not be written: {error.strerror}") from error

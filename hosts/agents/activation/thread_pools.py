@@ -1,0 +1,219 @@
+"""Named, bounded thread pools for blocking methods.
+
+Each pool limits its running and its waiting calls, so slow work delays only its own pool (a
+bulkhead). A thread cannot be interrupted. An agent that stays on this host waits for its thread to
+finish, and an agent that has left does not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import threading
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextvars import copy_context
+from queue import SimpleQueue
+from typing import Any, Final, Protocol
+
+from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, ServiceTime
+from quorate.core.errors import Overloaded
+from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.hosts.model.blocking import THREADS, PoolOptions
+from quorate.hosts.model.failures import as_agent_error
+from quorate.hosts.model.turn import current_turn
+
+CONCURRENCY: Final = 8
+"""The default size of a pool."""
+WAITING_CALLS_MAX: Final = 1024
+
+
+class PoolAgent(Protocol):
+    """The agent whose method runs in the pool."""
+
+    @property
+    def alive(self) -> bool:
+        """Whether the agent is still on this host, so that its object is in use."""
+        ...
+
+
+class _Job:
+    __slots__ = ("body", "deadline", "done", "running")
+
+    def __init__(self, body: Callable[[], Any], done: asyncio.Future[tuple[bool, Any]]) -> None:
+        self.body = body
+        self.done = done
+        """(whether it returned, what it returned or raised)."""
+        self.running = False
+        turn = current_turn.get()
+        is_awaited = turn is not None and turn.in_user_code and not turn.closed
+        self.deadline = deadline_of(turn.message) if turn and is_awaited else math.inf
+
+
+class Pool:
+    """One named thread pool. Every method except `_work` must be called on the event loop."""
+
+    def __init__(self, name: str, owner: Pools) -> None:
+        self._owner = owner
+        self._admission = Admission(f"the thread pool {name!r}", owner.lines)
+        self._service = ServiceTime()
+        self._served_at = 0.0
+        self.name = name
+        self.concurrency = CONCURRENCY
+        self._threads = 0
+        self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
+        """The jobs that are ready for the threads."""
+        self._waiting: deque[_Job] = deque()
+        self._running = 0
+        self._counts = {"runs": 0, "refused": 0}
+
+    async def run(self, body: Callable[[], Any], user: PoolAgent) -> Any:
+        """Run `body()` in a thread. Raises `Overloaded` if it would wait too long."""
+        context = copy_context()
+        job = _Job(lambda: context.run(body), self._owner.loop.create_future())
+        if refusal := self._admit(job, self._owner.now()):
+            self._refuse(job, refusal)
+        else:
+            self._waiting.append(job)
+            self._begin()
+        cancelled: asyncio.CancelledError | None = None
+        while not job.done.done():
+            try:
+                await asyncio.wait((job.done,))
+            except asyncio.CancelledError as error:
+                if not job.running and not job.done.done():
+                    self._waiting.remove(job)
+                if not job.running or not user.alive:
+                    raise
+                cancelled = error
+        if cancelled is not None:
+            raise cancelled
+        returned, value = job.done.result()
+        if returned:
+            return value
+        raise value if isinstance(value, Exception) else as_agent_error(value)
+
+    def _admit(self, job: _Job, now: float) -> Overloaded | None:
+        if self._running >= self.concurrency and len(self._waiting) >= WAITING_CALLS_MAX:
+            self._owner.lines.refused += 1  # `Admission` counts only its own refusals
+            return Overloaded(
+                f"the thread pool {self.name!r} is full ({self.concurrency} calls running, "
+                f"{WAITING_CALLS_MAX} waiting); the call was not started",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
+        if not self._waiting:
+            self._served_at = now
+        unit_s = self._service.unit_s(now)
+        wait_s, cost_s = len(self._waiting) * unit_s, self.concurrency * unit_s
+        return self._admission.check(now, None, wait_s, cost_s, job.deadline)
+
+    def _refuse(self, job: _Job, error: Overloaded) -> None:
+        self._counts["refused"] += 1
+        job.done.set_result((False, error))
+
+    def _begin(self) -> None:
+        while self._waiting and self._running < self.concurrency:
+            job = self._waiting.popleft()
+            job.running = True
+            self._running += 1
+            self._counts["runs"] += 1
+            if not self._owner.has_threads:
+                self._owner.loop.call_soon(lambda job=job: self._end(job, *_outcome(job)))
+                continue
+            if self._threads < self._running:
+                self._threads += 1
+                name = f"quorate pool {self.name} {self._threads}"
+                # A daemon thread, so that a blocked method cannot keep the process from exiting.
+                threading.Thread(target=self._work, name=name, daemon=True).start()
+            self._jobs.put(job)
+
+    def _end(self, job: _Job, returned: bool, value: Any) -> None:
+        self._running -= 1
+        job.done.set_result((returned, value))
+        if self._waiting:
+            self._review(self._owner.now())
+        self._begin()
+
+    def _review(self, now: float) -> None:
+        """Record that a thread has become free, and refuse the waiting jobs that would be late."""
+        service, began, self._served_at = self._service, self._served_at, now
+        service.observe(began, now, 1)
+        if now < self._admission.review_at or not (unit_s := service.unit_s(now)):
+            return
+        line = ((job, None, unit_s, job.deadline) for job in self._waiting)
+        ahead_s = (self.concurrency - 1) * unit_s
+        refused = self._admission.review(now, line, ahead_s=ahead_s, is_proven=service.is_proven)
+        for job, error in refused:
+            self._refuse(job, error)
+        self._waiting = deque(job for job in self._waiting if not job.done.done())
+
+    def _work(self) -> None:
+        """Run jobs one at a time. This is the main function of each thread."""
+        me = threading.get_ident()
+        while (job := self._jobs.get()) is not None:
+            THREADS.add(me)
+            returned, value = _outcome(job)
+            THREADS.discard(me)
+            try:
+                self._owner.loop.call_soon_threadsafe(self._end, job, returned, value)
+            except RuntimeError:
+                return  # the loop is closed
+
+    def stop(self) -> None:
+        """Make each thread exit after its current job."""
+        for _ in range(self._threads):
+            self._jobs.put(None)
+        self._threads = 0
+
+    def statistics(self) -> dict[str, int]:
+        return {
+            "running": self._running,
+            "waiting": len(self._waiting),
+            "concurrency": self.concurrency,
+            **{f"{name}_total": count for name, count in self._counts.items()},
+        }
+
+
+def _outcome(job: _Job) -> tuple[bool, Any]:
+    try:
+        return True, job.body()
+    except BaseException as error:  # the caller receives any exception
+        return False, error
+
+
+class Pools:
+    """The thread pools of one host.
+
+    `wanted` has the pool sizes that classes declare. `threads` is False in the simulator, where
+    blocking methods run on the event loop.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        now: Callable[[], float],
+        wanted: Mapping[str, int],
+        *,
+        threads: bool,
+    ) -> None:
+        self.lines = LineStatistics()
+        self.now = now
+        self.loop = loop
+        self._wanted = wanted
+        self.has_threads = threads
+        self._pools: dict[str, Pool] = {}
+
+    async def run(self, options: PoolOptions, body: Callable[[], Any], user: PoolAgent) -> Any:
+        """See `Pool.run`."""
+        pool = self._pools.get(options.pool)
+        if pool is None:
+            pool = self._pools[options.pool] = Pool(options.pool, self)
+        pool.concurrency = self._wanted.get(options.pool, CONCURRENCY)
+        return await pool.run(body, user)
+
+    def stop(self) -> None:
+        for pool in self._pools.values():
+            pool.stop()
+
+    def statistics(self) -> dict[str, dict[str, int]]:
+        return {name: pool.statistics() for name, pool in self._pools.items()}

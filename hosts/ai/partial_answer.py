@@ -1,0 +1,171 @@
+"""Records the tool calls of an answer as they happen, in case the answer never completes.
+
+The draft is saved from inside the steps of the answer, and is not a step itself. It therefore needs
+no replay after a cancellation, and a replay or `run.retry()` finds the same steps as without it.
+
+Invariants: a tool starts only after a saved draft reports its outcome as unknown. Every call in a
+draft has a result, as providers require.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, Literal, NamedTuple
+
+from pydantic_ai import ApprovalRequired, CallDeferred, ModelRetry, RunContext, ToolReturn
+from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, WrapperCapability
+from pydantic_ai.capabilities import Instrumentation as Tracing
+from pydantic_ai.exceptions import ToolFailed
+from pydantic_ai.messages import (
+    ModelMessage,
+    ModelRequest,
+    ModelResponse,
+    NativeToolReturnPart,
+    ToolCallPart,
+    ToolReturnPart,
+)
+from pydantic_ai.models import ModelRequestContext
+
+from quorate.hosts.ai.conversation import Event, messages_of
+from quorate.hosts.ai.durable_backend import Durability, is_cancelled, tool_result
+from quorate.hosts.ai.toolsets import custom_wrappers
+
+
+class _Result(NamedTuple):
+    content: Any
+    outcome: Literal["success", "failed", "interrupted"] = "interrupted"
+
+
+NOT_RUN: Final = _Result("This tool was not run: the answer ended first.")
+UNKNOWN: Final = _Result(
+    "The outcome of this call is unknown: the tool started, but the answer ended before it "
+    "returned a result. It may have taken effect. Check before you call it again."
+)
+WITHHELD: Final = _Result(
+    "This tool ran to its end, but the answer ended before its result was recorded."
+)
+Save = Callable[[Callable[[], Event], bool], Awaitable[BaseException | None]]
+"""`Transcript.save_draft`, for this answer's run."""
+
+
+class Draft(AbstractCapability[Any]):
+    """The unfinished exchange of one answer: a capability, and the `Observer` of its steps."""
+
+    def __init__(self, save: Save, event_of: Callable[[list[ModelMessage]], Event]) -> None:
+        self._save = save
+        self._event_of = event_of
+        self._messages: list[ModelMessage] = []
+        self._results: dict[tuple[int, str], _Result] = {}
+        """By the number of the model request and the ID of the call."""
+        self._request = 0
+        self._edits_results = False
+
+    def get_ordering(self) -> CapabilityOrdering:
+        return CapabilityOrdering(position="outermost")  # to see results as the model gets them
+
+    def _follow(self, ctx: RunContext[Any]) -> None:
+        self._messages = [one for one in ctx.messages if one.run_id == ctx.run_id]
+        self._request = ctx.run_step
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
+        try:
+            return await handler()
+        except BaseException:
+            # Tools that ran under an earlier release saved no draft; the replay has rebuilt it.
+            if self._results and is_cancelled():
+                self._save(self._event, False)
+            raise
+
+    async def before_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        self._follow(ctx)
+        return request_context
+
+    async def wrap_tool_execute(
+        self, ctx: RunContext[Any], *, call: ToolCallPart, args: Any, handler: Any, **_: Any
+    ) -> Any:
+        """Track the call in memory. Unlike `run_tool`, this also happens on replay."""
+        self._follow(ctx)
+        self._edits_results = _may_edit_results(ctx)
+        key = (self._request, call.tool_call_id)
+        self._results[key] = UNKNOWN
+        try:
+            result = await handler(args)
+        except (ApprovalRequired, CallDeferred):
+            self._results.pop(key, None)
+            raise
+        except Exception as error:
+            # The library wraps what the model is meant to hear.
+            if isinstance(cause := error.__cause__ or error, ModelRetry | ToolFailed):
+                self._results[key] = _Result(cause.message, "failed")
+            raise
+        self._results[key] = _returned(result)
+        return result
+
+    def on_request(self) -> None:
+        """Save the results as the model gets them, if any tool has run."""
+        parts = (part for message in self._messages for part in message.parts)
+        if self._results or any(isinstance(part, NativeToolReturnPart) for part in parts):
+            self._save(self._event, True)
+
+    async def run_tool(self, call: ToolCallPart, body: Callable[[], Awaitable[object]]) -> object:
+        """Run the step of a tool, and save the draft before and after it."""
+        key = (self._request, call.tool_call_id)
+        if error := await self._save(self._event, True):
+            raise error
+        recorded = await body()
+        try:
+            result = _returned(tool_result(recorded))
+        except (ApprovalRequired, CallDeferred):
+            result = NOT_RUN
+        except (ModelRetry, ToolFailed) as error:
+            result = _Result(error.message, "failed")
+        except Exception:  # the answer raises it again when it reads the step's result
+            result = UNKNOWN
+        hidden = self._edits_results and result.outcome != "interrupted"
+        self._results[key] = WITHHELD if hidden else result
+        # Not awaited: until the step is recorded, a crash repeats the tool.
+        self._save(self._event, True)
+        return recorded
+
+    def _event(self) -> Event:
+        messages = list(self._messages)
+        if isinstance(last := messages[-1], ModelResponse):
+            returns: list[ToolReturnPart] = []
+            for call in last.tool_calls:
+                content, outcome = self._results.get((self._request, call.tool_call_id), NOT_RUN)
+                returns.append(
+                    ToolReturnPart(call.tool_name, content, call.tool_call_id, outcome=outcome)
+                )
+            messages.append(ModelRequest(returns, run_id=last.run_id))
+        return {**self._event_of(messages), "unfinished": True}
+
+
+def has_unknown_outcome(draft: Event) -> bool:
+    """Return whether a tool of this draft has started and not returned."""
+    parts = (part for part in messages_of(draft)[-1].parts if isinstance(part, ToolReturnPart))
+    known = (NOT_RUN.content, WITHHELD.content)  # a clipped note counts as unknown
+    return any(part.outcome == "interrupted" and part.content not in known for part in parts)
+
+
+def _returned(result: Any) -> _Result:
+    return _Result(result.return_value if isinstance(result, ToolReturn) else result, "success")
+
+
+def _may_edit_results(ctx: RunContext[Any]) -> bool:
+    """Return whether a hook or a wrapper could redact a result after the tool's step."""
+    capabilities: list[AbstractCapability[Any]] = []
+    if ctx.root_capability is not None:
+        ctx.root_capability.apply(capabilities.append)
+    for one in capabilities:
+        while isinstance(one, WrapperCapability) and not _overrides_hooks(one, WrapperCapability):
+            one = one.wrapped
+        if not isinstance(one, Draft | Durability | Tracing) and _overrides_hooks(one):
+            return True
+    return ctx.tool_manager is not None and any(custom_wrappers(ctx.tool_manager.toolset))
+
+
+def _overrides_hooks(capability: object, base: type = AbstractCapability) -> bool:
+    hooks = ("after_tool_execute", "wrap_tool_execute")
+    return any(getattr(type(capability), name) is not getattr(base, name) for name in hooks)

@@ -1,0 +1,57 @@
+"""Implements `quorate check`, which checks a recorded history against a consistency model.
+
+Only the verdict goes to standard output. The exit code is 0 for held, 1 for broken, 2 for wrong
+usage or a malformed history, and 3 for unknown.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+
+from quorate.consistency.check import models
+from quorate.consistency.check.history import History
+from quorate.consistency.check.jsonl import load
+from quorate.consistency.check.wgl import STEPS_MAX
+from quorate.core.errors import UsageError
+from quorate.hosts.api.formatting.escaping import echo
+from quorate.hosts.cli.standard_input import open_input, read_lines
+from quorate.hosts.settings.text_files import encoding_of
+from quorate.hosts.settings.value_checks import checked_path
+
+
+def run(args: argparse.Namespace) -> int:
+    """Check the history, print the verdict and return the exit code."""
+    options = _options(args)
+    verdict = models.check(args.model, _read(args.history), options)
+    if args.json:
+        echo(json.dumps(verdict.as_dict(), ensure_ascii=False))
+    else:
+        echo(verdict.text())
+    return verdict.exit_code
+
+
+def _options(args: argparse.Namespace) -> models.Options:
+    for name in ("steps", "bound_ms", "bound_versions", "clock_error_ms"):
+        value = getattr(args, name)
+        if value is not None and not value >= (1 if name == "steps" else 0):
+            raise UsageError(
+                f"--{name.replace('_', '-')} is {value}: it must be at least {int(name == 'steps')}"
+            )
+    return models.Options(
+        args.steps or STEPS_MAX,
+        args.bound_ms,
+        args.bound_versions,
+        args.clock_error_ms,
+        args.remove_wins,
+    )
+
+
+def _read(path: str) -> History:
+    try:
+        with open_input() if path == "-" else open(checked_path(path, "the history"), "rb") as file:
+            # UTF-8 is decoded by line, because a crash may have cut the last character in two.
+            is_utf8 = encoding_of(file.peek(4)) == "utf-8"
+            return load(file if is_utf8 else read_lines(file, "the history"))
+    except OSError as error:
+        raise UsageError(f"the history {path} cannot be read: {error.strerror}") from error
