@@ -1,18 +1,19 @@
 """Faults made of admin actions: snapshots, leadership transfers, member changes and agent moves.
 
 Workers perform them through the host's API (`quorate.chaos.live.cluster.host_faults`), by the rules
-for
-operators: one change at a time, and a disk is erased only after its host has left.
+for operators: one change at a time, and a disk is erased only after its host has left.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
+from quorate.core.tasks import shield
 
 EVERY_S = 0.5
 SETTLE_S = 3.0
@@ -73,12 +74,15 @@ class Membership(ActiveFault):
         self._out = ""
         """The host that was, or may have been, removed and has not been re-added."""
         self._removed = False
+        self._removal: asyncio.Task[None] | None = None
 
     async def act(self, scene: FaultContext) -> None:
         cluster = scene.cluster
         self._out = scene.any_host()
         self._removed = False
-        await self._remove(scene, self._out)
+        # The host goes on leaving if this round is cancelled, so `end` needs the outcome.
+        self._removal = asyncio.ensure_future(self._remove(scene, self._out))
+        await shield(self._removal)
         await cluster.kill(self._out)
         await scene.sleep(SETTLE_S)
         await self._bring_back(scene)
@@ -95,6 +99,11 @@ class Membership(ActiveFault):
             raise LabError(why or f"host {host!r} is still a member after it was told to leave")
         self._removed = True
         self._removals += 1
+
+    async def _wait_for_removal(self) -> None:
+        if self._removal is not None:
+            with suppress(LabError):
+                await shield(self._removal)
 
     @staticmethod
     async def _is_member(scene: FaultContext, host: str) -> bool:
@@ -134,8 +143,9 @@ class Membership(ActiveFault):
         try:
             await self.stop_acting()
         finally:
+            await self._wait_for_removal()
             if self._out:
-                if not self._removed:  # the request was in flight, so check its outcome
+                if not self._removed:  # there may have been no leader to ask
                     self._removed = not await self._is_member(scene, self._out)
                 if self._removed:
                     await scene.cluster.kill(self._out)
@@ -143,6 +153,7 @@ class Membership(ActiveFault):
                 await self._bring_back(scene)
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
+        await self._wait_for_removal()
         if self._removals:
             return FaultEffect(True, f"{self._removals} removed, {self.acts} of them re-added")
         return await super().shown(scene)

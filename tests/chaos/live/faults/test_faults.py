@@ -138,3 +138,34 @@ def test_a_fault_shows_its_effect_during_its_first_action(name: str, hold_s: flo
         shown = lived(name, cluster, seed, hold_s)
         assert shown.ok, shown.text
         assert cluster.as_new
+
+
+class SlowToLeave(FakeCluster):
+    """A host needs two seconds to leave, and goes on if its caller stops waiting."""
+
+    async def order(self, host, do, *args, **fields):
+        async def answer():
+            if fields.get("which") == "leave":
+                await asyncio.sleep(2)  # tidy-ok: virtual time
+            return await FakeCluster.order(self, host, do, *args, **fields)
+
+        return await asyncio.shield(answer())
+
+
+def test_a_host_that_is_still_leaving_when_the_fault_ends_is_added_again() -> None:
+    cluster = SlowToLeave()
+
+    async def scenario():
+        scene, fault = scene_of(cluster, 0), fault_of("membership")()
+        await fault.begin(scene)
+        await scene.sleep(1)
+        await fault.end(scene)
+        await scene.sleep(5)
+
+    run_virtual(scenario())
+    assert any(line.startswith("leave") for line in cluster.diary)
+    assert cluster.as_new
+
+
+def test_a_slow_departure_counts_as_the_effect_of_its_fault() -> None:
+    assert lived("membership", SlowToLeave(), 0, hold_s=1).ok
