@@ -97,7 +97,7 @@ import gc, sys
 from quorate.chaos.mutants import catalogue, machine, probes
 catalogue.apply("cas-does-not-compare")
 gc.collect()
-assert sys.modules["quorate.core.machine.machine"].KvSpace is machine.SwapsAnyway
+assert sys.modules["quorate.core.machine.machine"].KvSpace is machine.UnconditionalSwap
 assert "quorate.chaos.virtual" not in sys.modules
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
