@@ -121,9 +121,10 @@ class Membership(ActiveFault):
     async def _bring_back(self, scene: FaultContext) -> None:
         """Erase, start and re-add the removed host."""
         cluster, host = scene.cluster, self._out
-        if self._removed:
+        # A concurrent membership fault may have added the host again.
+        if self._removed and not await self._is_member(scene, host):
             await cluster.wipe(host)
-            self._removed = False
+        self._removed = False
         await cluster.start_host(host)
         for attempt in range(BACK_TRIES_MAX):
             try:
