@@ -14,7 +14,7 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.endurance import short_histories
-from quorate.consistency.ring import repair_schedule
+from quorate.consistency.ring import context
 from quorate.hosts.topics.consumer_groups import GroupConsumer
 from tests import churn
 from tests.inspection import exposition
@@ -95,8 +95,8 @@ def _short_retention(monkeypatch):
     with short_histories(), monkeypatch.context() as patch:
         for name, value in SHORTENED.items():
             patch.setattr(f"quorate.{name}", value)
-        # Only the recent anti-entropy reports have a length.
-        patch.setattr(repair_schedule, "deque", lambda maxlen=None: deque(maxlen=maxlen and 2))
+        # The recent anti-entropy reports.
+        patch.setattr(context, "deque", lambda maxlen: deque(maxlen=2))
         yield
 
 
