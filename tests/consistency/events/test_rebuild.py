@@ -283,7 +283,7 @@ def one_name_for_all_folds(patch: pytest.MonkeyPatch) -> None:
     def same(*_: Any, **__: Any) -> str:
         return "fold"
 
-    patch.setattr(fold_runner.folds, "fold_id", same)
+    patch.setattr(fold_runner.snapshot_policy, "fold_id", same)
 
 
 MUTANTS = [
