@@ -21,6 +21,7 @@ from quorate.chaos.virtual.network import LinkProfile, MeshNetwork
 from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.errors import StorageFull
+from quorate.hosts.agents.runs import step_runner
 from quorate.hosts.model import failures
 from quorate.hosts.model.event_loop_affinity import warn_once
 
@@ -159,7 +160,7 @@ class World:
         log.setLevel(logging.WARNING)
         warn_once.cache_clear()  # a transcript must not depend on earlier runs in this process
         try:
-            with changed([(failures, "trace_of", without_folders)]):
+            with changed([(user, "trace_of", without_folders) for user in (failures, step_runner)]):
                 yield
         finally:
             log.propagate, log.handlers = before[0], before[2]

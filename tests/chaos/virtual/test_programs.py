@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections import Counter
 
 import pytest
@@ -14,6 +15,7 @@ from quorate.chaos.virtual.programs.checker import PROMISES
 from quorate.chaos.virtual.programs.generate import generate
 from quorate.chaos.virtual.programs.printer import listing
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
+from quorate.hosts.agents.runs import step_runner
 
 pytestmark = pytest.mark.replay
 
@@ -64,6 +66,17 @@ def test_every_program_holds(first, monkeypatch):
 def test_a_program_that_once_failed_holds(seed):
     verdicts = run_batch(seed // simulation.BATCH, Options())
     assert [verdict.report for verdict in verdicts if verdict.violations] == []
+
+
+def test_recorded_tracebacks_do_not_depend_on_the_checkout(monkeypatch):
+    """The size of a row affects its delay, and thus everything that happens after it."""
+    traces = []
+    monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)
+    monkeypatch.setattr(step_runner, "shortened_trace", lambda text: traces.append(text) or text)
+    run_batch(0, Options())
+    files = re.findall(r'File "(.*)"', "".join(traces))
+    assert files
+    assert [name for name in files if os.sep in name] == []
 
 
 def test_every_promise_has_an_injected_bug():
