@@ -1,12 +1,43 @@
-"""Shields futures from cancellation, and stops tasks that may ignore it."""
+"""Starts tasks, shields them from cancellation, and stops those that ignore it."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Collection, Iterable
+from collections.abc import Awaitable, Collection, Coroutine, Iterable
 from contextlib import suppress
+from contextvars import Context
 from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+
+def start_task(
+    loop: asyncio.AbstractEventLoop,
+    work: Coroutine[Any, Any, T],
+    *,
+    name: str | None = None,
+    context: Context | None = None,
+) -> asyncio.Task[T]:
+    """Create a task whose work begins only after this call has returned.
+
+    The application may have installed an eager task factory. A task could then run, and even
+    unregister itself, before its owner has registered it.
+    """
+    if loop.get_task_factory() is None:
+        return loop.create_task(work, name=name, context=context)
+    has_returned = False
+
+    async def deferred() -> T:
+        if not has_returned:
+            await asyncio.sleep(0)
+        return await work
+
+    task = loop.create_task(deferred(), name=name, context=context)
+    has_returned = True
+    # Python warns about a coroutine that never began, unless it is closed.
+    task.add_done_callback(lambda _: work.close(), context=Context())
+    return task
 
 
 async def cancel_and_wait(tasks: Collection[asyncio.Future[Any]]) -> list[Any]:
@@ -64,8 +95,6 @@ def close_coroutine(task: asyncio.Task[Any]) -> None:
 # On Python 3.14, `asyncio.shield` logs an error whenever the shielded task fails after a waiter was
 # cancelled, even if another waiter handles the exception. That is routine here: several callers
 # share one task, and any of them may time out.
-
-T = TypeVar("T")
 
 
 def shield_without_logging(awaitable: Awaitable[T]) -> asyncio.Future[T]:

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any, Final, TypeVar
 
-from quorate.core.tasks import end_tasks
+from quorate.core.tasks import end_tasks, start_task
 from quorate.hosts.cli.loop import loop_factory
 from quorate.hosts.host import hosts_on
 from quorate.hosts.queues import sigterm
@@ -110,7 +110,7 @@ class _Program:
 
     def _cancel_main(self) -> None:
         if self._main is not None and self._main.cancel():
-            self._insisting = asyncio.get_running_loop().create_task(self._insist())
+            self._insisting = start_task(asyncio.get_running_loop(), self._insist())
 
     async def _insist(self) -> None:
         """Stop the hosts and then the process, even if `main` ignores its cancellation."""

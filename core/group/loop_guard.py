@@ -14,6 +14,7 @@ from concurrent.futures import Future
 from typing import Any, Final, TypeVar
 
 from quorate.core.errors import Timeout, UsageError
+from quorate.core.tasks import start_task
 
 T = TypeVar("T")
 TAKEN_WITHIN_S: Final = 5.0
@@ -55,7 +56,7 @@ class LoopGuard:
             except UsageError:
                 work.close()
                 raise
-        return self._loop.create_task(work, name=name)
+        return start_task(self._loop, work, name=name)
 
     def _check_in_detail(self) -> None:
         if self.is_free():

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import ConfigError
 from quorate.core.forks import keep_from_children
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.wire import address as addresses
 from quorate.core.wire.frames import (
     FROM_DIALLER,
@@ -327,7 +327,7 @@ class Listener:
             with suppress(OSError):
                 prepare(sock)
             inbound = self._make()
-            task = self._shared.loop.create_task(self._serve(sock, inbound))
+            task = start_task(self._shared.loop, self._serve(sock, inbound))
             inbound.opening = task
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)

@@ -16,7 +16,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from quorate.core.retry import backoff_s
-from quorate.core.tasks import shield
+from quorate.core.tasks import shield, start_task
 from quorate.core.wire import outbound
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, AuthenticatedPeer, Code, Dialler, Refusal
@@ -155,7 +155,7 @@ class Link:
 
     def start(self) -> None:
         """Start connecting, and keep reconnecting until `close`."""
-        self._task = self.shared.loop.create_task(self._run(), name=f"link to {self.peer}")
+        self._task = start_task(self.shared.loop, self._run(), name=f"link to {self.peer}")
 
     async def close(self) -> None:
         """Close the connection. No callbacks run afterwards."""

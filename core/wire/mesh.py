@@ -13,6 +13,7 @@ from typing import Any
 from quorate.core import codec
 from quorate.core.clock import NO_TIMER, Clock, SystemClock, fresh_random
 from quorate.core.errors import ConfigError, UsageError
+from quorate.core.tasks import start_task
 from quorate.core.wire import address as addresses
 from quorate.core.wire import report
 from quorate.core.wire.accept import Listener, bind
@@ -224,7 +225,7 @@ class Mesh:
         if self._reception is not None and peer in self._reception.heartbeat_threads:
             self._reception.heartbeat_threads[peer].abort()
         was_up = link.up
-        task = self._shared.loop.create_task(link.close())
+        task = start_task(self._shared.loop, link.close())
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
         if was_up:

@@ -20,6 +20,7 @@ from aiohttp import web
 
 from quorate.core import platform
 from quorate.core.forks import keep_from_children
+from quorate.core.tasks import start_task
 from quorate.hosts.admin.connections import ClientConnections
 
 log = logging.getLogger("quorate.admin")
@@ -181,7 +182,7 @@ class Listener:
             keep_from_children(sock)
             visit = HttpConnection(self.make(), self.client_connections, self._loop.time())
             self.client_connections.enter(visit)
-            task = self._loop.create_task(self._open(sock, address, visit))
+            task = start_task(self._loop, self._open(sock, address, visit))
             self._opening.add(task)
             task.add_done_callback(self._opening.discard)
 

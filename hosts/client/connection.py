@@ -36,7 +36,7 @@ from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import SendBacklog, work_of
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
@@ -210,7 +210,7 @@ class ClusterLink:
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Start a task that is cancelled when the link closes."""
-        task = self.loop.create_task(work, name="quorate client", context=Context())
+        task = start_task(self.loop, work, name="quorate client", context=Context())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

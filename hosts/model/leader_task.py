@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from quorate.core.error_logging import FAILING_ITEMS_MAX
 from quorate.core.errors import QuorateError
+from quorate.core.tasks import start_task
 from quorate.hosts.model.context import AgentContext
 
 T = TypeVar("T")
@@ -49,7 +50,7 @@ class LeaderTask:
         elif (self._task is None or self._task.done()) and self._may_have_work():
             work = self._round()
             if work is not None:
-                self._task = self._context.loop.create_task(work, name=self._name)
+                self._task = start_task(self._context.loop, work, name=self._name)
 
     def _may_have_work(self) -> bool:
         machine, spaces = self._group.machine, self.namespaces

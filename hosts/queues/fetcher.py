@@ -19,6 +19,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
+from quorate.core.tasks import start_task
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
@@ -85,7 +86,7 @@ class JobFetcher:
         """Set from an offer until the next request."""
         self._head_start_until = 0.0
         self._renew_waiter()
-        self._task = self._loop.create_task(self._run(), name=f"queue {queue}")
+        self._task = start_task(self._loop, self._run(), name=f"queue {queue}")
         self._task.add_done_callback(self._end)  # in case it is cancelled before it starts
 
     async def next(self) -> View | None:

@@ -20,6 +20,7 @@ from quorate.core.group.large_values import Collected
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
+from quorate.core.tasks import start_task
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.call_user_code import abandoned_threads, call_function
 from quorate.hosts.model.durable import request_id
@@ -256,7 +257,7 @@ class Worker:
     def _renewing(self, job: Job[Any], stage: Stage) -> Generator[None]:
         """Renew a take while its value or its result is being transferred."""
         attempt = _Attempt(job, stage, self._loop.create_future(), 0.0)
-        renewing = self._loop.create_task(self._renew(attempt))
+        renewing = start_task(self._loop, self._renew(attempt))
         try:
             yield
         finally:
@@ -273,7 +274,7 @@ class Worker:
         loop = self._loop
         attempt = _Attempt(job, stage, loop.create_future(), loop.time() + self._limits.ttl_s / 3)
         with abandoned_threads() as threads:
-            work = loop.create_task(self._call(attempt, value))
+            work = start_task(loop, self._call(attempt, value))
         self._attempts[attempt] = None
         if self._renewal is None:
             self._renewal = loop.call_at(attempt.renew_at, self._renew_due, attempt.renew_at)
@@ -324,7 +325,7 @@ class Worker:
                 self._renewal = self._loop.call_at(at, self._renew_due, at)
                 return
             if attempt.renewing is None:
-                attempt.renewing = self._loop.create_task(self._renew(attempt))
+                attempt.renewing = start_task(self._loop, self._renew(attempt))
 
     async def _renew(self, attempt: _Attempt) -> None:
         """Interrupt the handler when the job is lost, or when the host or client has stopped."""

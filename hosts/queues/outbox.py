@@ -19,6 +19,7 @@ from quorate.core.errors import NoQuorum, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
@@ -149,8 +150,11 @@ class JobOutbox(LeaderTask):
     def _send_soon(self, queue: str) -> None:
         self._due[queue] = None
         if not self._is_stopped and (self._sending is None or self._sending.done()):
-            self._sending = self._context.loop.create_task(
-                self._send_due(), name="enqueue the jobs of turns", context=Context()
+            self._sending = start_task(
+                self._context.loop,
+                self._send_due(),
+                name="enqueue the jobs of turns",
+                context=Context(),
             )
 
     async def _send_due(self) -> None:

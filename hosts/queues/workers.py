@@ -16,7 +16,7 @@ from quorate.core.group.crash_isolation import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb, unset_options
-from quorate.core.tasks import shield
+from quorate.core.tasks import shield, start_task
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.consumers import ConsumerRegistry
@@ -93,7 +93,7 @@ class Workers:
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `drain` waits for."""
-        task = asyncio.ensure_future(work)
+        task = start_task(asyncio.get_running_loop(), work)
         self._tasks[task] = None
         task.add_done_callback(self._on_task_done)
         return task

@@ -19,7 +19,7 @@ from copy import copy
 from typing import Any, Final, TypeVar
 
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
-from quorate.core.tasks import shield
+from quorate.core.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
 
 T = TypeVar("T")
@@ -159,7 +159,9 @@ class Block:
 
     async def _enter(self) -> None:
         entered: asyncio.Future[None] = asyncio.Future()
-        task = self._task = asyncio.create_task(self._hold(entered), name="sync with block")
+        task = self._task = start_task(
+            asyncio.get_running_loop(), self._hold(entered), name="sync with block"
+        )
         try:
             await asyncio.wait((entered, task), return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:

@@ -19,6 +19,7 @@ from quorate.core.errors import Stopped, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.tasks import start_task
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.topics import rows
@@ -96,8 +97,8 @@ class BackgroundWork:
             return
         self._asked.add(background_job)
         if background_job not in self._running:
-            self._running[background_job] = self.context.loop.create_task(
-                self._do(background_job), name="topics"
+            self._running[background_job] = start_task(
+                self.context.loop, self._do(background_job), name="topics"
             )
 
     def within(self, seconds: float, work: Work, *names: str) -> None:

@@ -14,6 +14,7 @@ from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
+from quorate.core.tasks import start_task
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
@@ -143,7 +144,7 @@ class Member:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
-                    self._handler = asyncio.create_task(_call(handle, row))
+                    self._handler = start_task(asyncio.get_running_loop(), _call(handle, row))
                     failure = await self._handler
         except (Exception, asyncio.CancelledError) as error:
             if task is not None and task.cancelling():

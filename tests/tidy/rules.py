@@ -439,6 +439,31 @@ def self_keeps_its_type(source: Source) -> list[Finding]:
     return [finding for line in found for finding in source.find(line, text)]
 
 
+TASK_CREATORS = (
+    *("core/tasks.py", "hosts/agents/runs/replay/", "hosts/agents/runs/executor.py"),
+    *("hosts/model/call_user_code.py", "hosts/testing/"),
+    "hosts/adapters/celery/",  # it has a loop of its own
+)
+"""Code that is written for eager tasks too."""
+
+
+def tasks_start_lazily(source: Source) -> list[Finding]:
+    """An application's eager task factory must not change the order in which our code runs."""
+    if source.layer not in ("core", "consistency", "hosts") or source.path.startswith(
+        TASK_CREATORS
+    ):
+        return []
+    lines = [
+        node.lineno
+        for node in source.nodes
+        if isinstance(node, ast.Call)
+        and isinstance(node.func, ast.Attribute)
+        and node.func.attr == "create_task"
+        and len(node.args) == 1  # `LoopGuard.create_task` takes two, and calls `start_task`
+    ]
+    return [finding for line in lines for finding in source.find(line, "use start_task")]
+
+
 PYTHON_RULES = (
     layers,
     adapters_use_the_public_api,
@@ -452,5 +477,6 @@ PYTHON_RULES = (
     no_sleeps,
     limits_name_their_unit,
     self_keeps_its_type,
+    tasks_start_lazily,
 )
 TEXT_RULES = (no_machine_paths,)

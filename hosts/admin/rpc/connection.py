@@ -26,7 +26,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.admin.rpc.dispatch import dispatch_table
@@ -172,7 +172,9 @@ class CallHandler:
         send_piece = partial(self._send, frames.PIECE, request)
         call = Call(self._host, self._role, request, send_piece, self.client)
         self.client.calls_total += 1
-        task = asyncio.create_task(self._serve(call, request), name=f"client: {request.name}")
+        task = start_task(
+            asyncio.get_running_loop(), self._serve(call, request), name=f"client: {request.name}"
+        )
         self._open[request.id] = call, task
         self._open_bytes += len(request.body)
         if _changes(request):

@@ -16,6 +16,7 @@ from urllib.parse import unquote
 from aiohttp import WSMsgType, web
 
 from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
+from quorate.core.tasks import start_task
 from quorate.core.wire.address import join
 from quorate.core.wire.outbound import prepare
 from quorate.hosts.admin.audit import TRACE
@@ -66,12 +67,18 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     call.host.check()
     request_handler = CallHandler(call.host, call.role, on_order)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
-    sender = asyncio.create_task(_send_frames(ws, request_handler), name="client writer")
+    sender = start_task(
+        asyncio.get_running_loop(), _send_frames(ws, request_handler), name="client writer"
+    )
     helpers = [sender]
 
     def redirect(grace_s: float) -> None:
         if len(helpers) == 1:
-            helpers.append(asyncio.create_task(_send_away(request, request_handler, grace_s)))
+            helpers.append(
+                start_task(
+                    asyncio.get_running_loop(), _send_away(request, request_handler, grace_s)
+                )
+            )
 
     if frames.NOTICES_HEADER in request.headers and (transport := request.transport):
         info = transport.get_extra_info

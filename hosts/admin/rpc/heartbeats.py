@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.core.errors import QuorateError
+from quorate.core.tasks import start_task
 from quorate.hosts.admin.rpc.connection import CallHandler, other_addresses
 from quorate.hosts.admin.rpc.group import can_serve
 from quorate.hosts.client import frames
@@ -35,7 +36,9 @@ class Heartbeats:
     def add(self, client: CallHandler) -> None:
         self._clients[client] = None
         if self._task is None:
-            self._task = asyncio.create_task(self._run(), name="client heartbeats")
+            self._task = start_task(
+                asyncio.get_running_loop(), self._run(), name="client heartbeats"
+            )
 
     def discard(self, client: CallHandler) -> None:
         self._clients.pop(client, None)

@@ -31,6 +31,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.tasks import start_task
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.admission import STANDING_S, MailboxAdmission
@@ -339,8 +340,8 @@ class Activation:
 
     def start(self, guard: Guard | None = None) -> None:
         """Begin the activation. `guard` counts the crashes of its hooks."""
-        self._pump = self.host.context.loop.create_task(
-            self._live(guard), name=f"agent {self.name}"
+        self._pump = start_task(
+            self.host.context.loop, self._live(guard), name=f"agent {self.name}"
         )
 
     def nudge(self) -> None:
@@ -385,7 +386,7 @@ class Activation:
         if self._stop_reason is not None:
             self.host.on_stops_itself(self, self._stop_reason)
         else:
-            self._pump = self.host.context.loop.create_task(self._work(), name=f"agent {self.name}")
+            self._pump = start_task(self.host.context.loop, self._work(), name=f"agent {self.name}")
 
     async def _work(self) -> None:
         """Handle the messages in the mailbox, one at a time."""
@@ -707,7 +708,7 @@ class Activation:
         self.shared_started += 1
         work = self._shared(turn, message, method)
         name = f"agent {self.name} {message.method}"
-        self.shared_turns[turn] = self.host.context.loop.create_task(work, name=name)
+        self.shared_turns[turn] = start_task(self.host.context.loop, work, name=name)
 
     async def _shared(self, turn: Turn, message: Message, method: Method) -> None:
         current_turn.set(turn)

@@ -24,7 +24,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.tasks import end_tasks
+from quorate.core.tasks import end_tasks, start_task
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.thread_pools import Pools
@@ -436,7 +436,7 @@ class Activations:
     # --- shutdown ---------------------------------------------------------------------------------
 
     def _spawn(self, work: Any) -> None:
-        self._ends(self.context.loop.create_task(work))
+        self._ends(start_task(self.context.loop, work))
 
     def _ends(self, task: asyncio.Task[Any]) -> None:
         if not task.done():

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import AgentNotFound, QuorateError, Unavailable
+from quorate.core.tasks import start_task
 
 if TYPE_CHECKING:
     from quorate.core.group.loop_guard import LoopGuard
@@ -49,7 +50,7 @@ class IgnoredArgsCheck:
     def _begin(self, key: tuple[str, int], args: Mapping[str, Any], advice: str) -> None:
         # An empty context keeps the call out of the caller's turn or run.
         loop = asyncio.get_running_loop()
-        task = Context().run(lambda: loop.create_task(self._ask(key, args, advice)))
+        task = Context().run(lambda: start_task(loop, self._ask(key, args, advice)))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

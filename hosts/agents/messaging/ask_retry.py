@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import OutcomeUnknown, Overloaded
 from quorate.core.retry import Retry
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 
 if TYPE_CHECKING:
@@ -166,7 +167,7 @@ class AskRetries:
             return present.future
 
         work = self._repeat(call, options.get("retry") or ALWAYS, attempt, timeout_s)
-        call.task = self._loop.create_task(work, name=f"{method} of {target}")
+        call.task = start_task(self._loop, work, name=f"{method} of {target}")
         self._calls.add(call)
         return call
 

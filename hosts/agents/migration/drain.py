@@ -16,6 +16,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import QuorateError, Timeout
+from quorate.core.tasks import start_task
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -80,7 +81,7 @@ class Drain:
                 activation = self.live.get(name)
                 if activation is not None and activation.long_turns():
                     work = self._move_one(name, until, until - self._now())
-                    streaming[name] = self.context.loop.create_task(work)
+                    streaming[name] = start_task(self.context.loop, work)
             waiting = iter([name for name in names if name not in streaming])
             workers = min(AT_ONCE_MOVES, len(names))
             results = await asyncio.gather(
@@ -123,7 +124,7 @@ class Drain:
         if not lease or self._why_impossible() or not self._group.machine.agents_on_count(lease):
             return
         self.lease.is_leaving = True
-        drain = self.context.loop.create_task(self.run(self._now() + timeout_s))
+        drain = start_task(self.context.loop, self.run(self._now() + timeout_s))
         why = ""
         try:
             while not drain.done() and not (why := self._why_impossible()):

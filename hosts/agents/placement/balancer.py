@@ -15,6 +15,7 @@ from typing import Any, Final
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of
@@ -120,7 +121,7 @@ class Balancer:
             return
         moves = self.step()
         if moves:
-            self._task = self.loop.create_task(self._go(moves), name="balancer")
+            self._task = start_task(self.loop, self._go(moves), name="balancer")
 
     def step(self) -> list[Move]:
         """Return the moves to make now."""

@@ -23,6 +23,7 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
 from quorate.core.retry import backoff_s
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
@@ -156,7 +157,7 @@ class FailoverPlacer:
             return
         self._again, self._again_at = NO_TIMER, float("inf")
         if not self._stopped and self.group.leads:
-            self._task = self.loop.create_task(self._pass(), name="placer")
+            self._task = start_task(self.loop, self._pass(), name="placer")
 
     def _plan_next(self, took_s: float, *, everything: bool) -> None:
         """Schedule the next pass if agents remain, backing off while passes make no progress."""

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from quorate.core import tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
-from quorate.core.tasks import shield
+from quorate.core.tasks import shield, start_task
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.retention import is_being_deleted
@@ -136,7 +136,7 @@ class Children:
             if self.pending.get(name) is task:
                 del self.pending[name]
 
-        task = self.pending[name] = self._context.loop.create_task(work(), context=Context())
+        task = self.pending[name] = start_task(self._context.loop, work(), context=Context())
         task.add_done_callback(forget, context=Context())
         return task
 

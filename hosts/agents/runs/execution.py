@@ -20,7 +20,7 @@ from quorate.core.errors import (
     Stopped,
     TooManyCrashes,
 )
-from quorate.core.tasks import shield
+from quorate.core.tasks import shield, start_task
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.agents.runs.child_links import open_children
 from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps
@@ -103,14 +103,13 @@ class RunExecution:
         self._unfinished = ""
         outside = current_turn.set(None)
         try:
-            self._task = self._context.loop.create_task(self._live(), name=f"run {self.id}")
+            self._task = start_task(self._context.loop, self._live(), name=f"run {self.id}")
         finally:
             current_turn.reset(outside)
 
     async def _live(self) -> None:
         belong_to(self.activation)
         try:
-            await asyncio.sleep(0)  # an eager task must not end before its owner knows it
             await self._to_its_end()
         except (Fenced, Stopped, JournalChanged):
             pass  # another execution continues the run

@@ -19,6 +19,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.state.deduplication import forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
@@ -65,7 +66,7 @@ class Cleanup:
         self._waiting[scope] = None
         self.idle.clear()
         if self._runner is None:
-            self._runner = self._context.loop.create_task(self._run(), name="agent state cleanup")
+            self._runner = start_task(self._context.loop, self._run(), name="agent state cleanup")
 
     async def _run(self) -> None:
         failures, error_log = 0, self._context.group.error_log
@@ -208,7 +209,7 @@ class StateSweeper:
     def on_beat(self, now: float) -> None:
         if now >= self._next and self._task is None:
             self._next = now + SWEEP_S * (0.5 + self._context.group.rng.random())
-            self._task = self._context.loop.create_task(self._run(), name="agent state sweep")
+            self._task = start_task(self._context.loop, self._run(), name="agent state sweep")
 
     async def _run(self) -> int:
         try:

@@ -27,6 +27,7 @@ from quorate.consistency.versions.context import CausalContext
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
 from quorate.core.group.rpc import Reply
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.state.keys import STORE
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ class RecoveryRpc:
         asked = _PendingRequest(scope, until, self._context.loop.create_future())
         self._waiting.setdefault(peer, []).append(asked)
         if peer not in self._runners:
-            runner = self._context.loop.create_task(self._run(peer), name=f"{RECOVER} at {peer}")
+            runner = start_task(self._context.loop, self._run(peer), name=f"{RECOVER} at {peer}")
             self._runners[peer] = runner
         return await asked.done
 
