@@ -171,7 +171,7 @@ class ResendingCalls(Calls):
 
     def on_peer_down(self, peer: str) -> None:
         for message in [m for m in self._pending.values() if m.peer == peer]:
-            self.forget(message, came_back=True)
+            self.forget(message)
             self.finder.came_back(message.target, message)
         super().on_peer_down(peer)
 

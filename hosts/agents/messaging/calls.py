@@ -308,7 +308,7 @@ class Calls:
         message = self._pending.get(id_)
         if message is None:
             return
-        self.forget(message, came_back=False)
+        self.forget(message)
         message.degraded = degraded
         try:
             value = wire.codec.decode_value(body)
@@ -327,7 +327,7 @@ class Calls:
         message = self._pending.get(id_)
         if message is None:
             return
-        self.forget(message, came_back=True)  # the error may have overtaken queued messages
+        self.forget(message)
         message.fail(wire.error_of(parts))
 
     def on_moved(self, peer: str, id_: int, host: str, epoch: int) -> None:
@@ -336,7 +336,7 @@ class Calls:
         if message is None:
             return
         self._counts["moved"] += 1
-        self.forget(message, came_back=True)
+        self.forget(message)
         self.finder.came_back(message.target, message, peer, (host, epoch))
 
     def on_returned(self, peer: str, host: str, epoch: int, parts: wire.Envelope) -> None:
@@ -371,7 +371,7 @@ class Calls:
     def on_peer_down(self, peer: str) -> None:
         """Fail the asks that were sent to a disconnected host, because their outcome is unknown."""
         for message in [m for m in self._pending.values() if m.peer == peer]:
-            self.forget(message, came_back=True)
+            self.forget(message)
             message.fail(
                 OutcomeUnknown(
                     f"agent {message.target!r}, {message.method}: the connection to host {peer!r} "
@@ -390,7 +390,7 @@ class Calls:
         self._counts["late"] += 1
         what = f"agent {message.target!r}, {message.method}"
         if message.id in self._pending:
-            self.forget(message, came_back=True)
+            self.forget(message)
             message.fail(
                 OutcomeUnknown(f"{what}: host {message.peer!r} did not answer by the deadline")
             )

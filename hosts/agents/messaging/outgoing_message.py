@@ -37,7 +37,7 @@ class Caller(Protocol):
         """Handle a message whose deadline has passed."""
         ...
 
-    def forget(self, message: Message, /, *, came_back: bool) -> None:
+    def forget(self, message: Message, /) -> None:
         """Stop tracking a message that is no longer in flight."""
         ...
 
@@ -66,7 +66,6 @@ class OutgoingMessage(Message):
         "route",
         "stopping",
         "target",
-        "tells_before",
         "turn",
     )
 
@@ -82,7 +81,6 @@ class OutgoingMessage(Message):
         """The host it was sent to; empty while it is on this one."""
         self.route: Route | None = None
         """The route that it took, until it is known to have arrived."""
-        self.tells_before = 0
         self.turn: Turn | None = None
         """The turn that waits for it."""
         self.stopping = False
@@ -129,7 +127,7 @@ class OutgoingMessage(Message):
     def abandon(self) -> None:
         """Stop waiting for the message. If its turn has not started, it never will."""
         if not self.ended:
-            self.caller.forget(self, came_back=True)
+            self.caller.forget(self)
             self.on_end = None
             future, self.future = self.future, None
             self.end(True, None)

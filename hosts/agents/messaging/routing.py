@@ -160,17 +160,14 @@ class MessageRouter:
             self.end_badly(target, message, error)
             return
         route.used_at = self._clock()
-        if message.options and "priority" in message.options:
-            route.has_priorities = True
         if message.kind == "ask":
             route.asks += 1
             if isinstance(message, OutgoingMessage):
                 message.peer = route.host
                 message.route = route
-                message.tells_before = route.tells
                 self.pending[message.id] = message
         else:
-            route.tells += 1
+            route.has_tells = True
         self._counts["remote"] += 1
         self._outbox.add(route.host, parts, lambda: self._on_unsent(target, message))
 
@@ -186,7 +183,7 @@ class MessageRouter:
 
     def _on_unsent(self, target: str, message: Message) -> None:
         """Reroute a message that could not be sent."""
-        self.forget(message, came_back=True)
+        self.forget(message)
         self.came_back(target, message)
 
     def came_back(
@@ -216,8 +213,8 @@ class MessageRouter:
             hold.hint = hint
         message.times_back += 1
 
-    def forget(self, message: Message, *, came_back: bool) -> None:
-        """Stop tracking a message. `came_back` is true unless it is known to have arrived."""
+    def forget(self, message: Message) -> None:
+        """Stop tracking a message."""
         if not isinstance(message, OutgoingMessage):
             return
         self.pending.pop(message.id, None)
@@ -225,7 +222,7 @@ class MessageRouter:
         if route is None:
             return
         if message.kind == "ask":
-            route.on_answered(0 if came_back else message.tells_before)
+            route.asks -= 1
         if route.quiet and self.routes.get(message.target) is route:
             del self.routes[message.target]
 

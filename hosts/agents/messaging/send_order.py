@@ -13,32 +13,22 @@ from quorate.hosts.model.message import Message
 
 
 class Route:
-    """The destination of this host's messages to one agent, and counts of unconfirmed messages."""
+    """The destination of this host's messages to one agent, and what is still unconfirmed."""
 
-    __slots__ = ("asks", "has_priorities", "host", "tells", "tells_seen", "used_at")
+    __slots__ = ("asks", "has_tells", "host", "used_at")
 
     def __init__(self, host: str) -> None:
         self.host = host
         self.asks = 0
         """The number of unanswered asks."""
-        self.tells = 0
-        """The number of tells sent along this route."""
-        self.tells_seen = 0
-        """The number of those tells that certainly arrived, because a later ask was answered."""
-        self.has_priorities = False
-        """An ask may have overtaken tells in the mailbox, so its answer confirms none."""
+        self.has_tells = False
+        """Only a flush confirms tells. A later ask may have overtaken them in the mailbox."""
         self.used_at = 0.0
 
     @property
     def quiet(self) -> bool:
         """Whether everything sent along this route has arrived."""
-        return self.asks == 0 and self.tells == self.tells_seen
-
-    def on_answered(self, tells_before: int) -> None:
-        """Record the reply to an ask that was sent after `tells_before` tells."""
-        self.asks -= 1
-        if tells_before > self.tells_seen and not self.has_priorities:
-            self.tells_seen = tells_before
+        return not self.asks and not self.has_tells
 
 
 class HeldMessages:

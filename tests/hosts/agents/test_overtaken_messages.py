@@ -78,11 +78,27 @@ class SlowNotebook(Notebook):
         await asyncio.sleep(seconds)  # tidy-ok: virtual time
         await self.append(line)
 
+    @quorate.shared
+    async def ping(self) -> None:
+        pass
+
+    async def call_back(self) -> None:
+        await self.agents.get("notes").ping()
+
+    async def ask_helper(self) -> None:
+        await asyncio.sleep(0.2)  # tidy-ok: virtual time
+        await self.agents.get("helper").call_back()
+
 
 @pytest.mark.parametrize("target", ["b", "c"])
-@pytest.mark.parametrize(("tell_priority", "ask_priority"), [("low", "normal"), ("normal", "high")])
+@pytest.mark.parametrize(
+    ("tell_priority", "ask_priority"), [("low", "normal"), ("normal", "high"), ("normal", None)]
+)
 async def test_waiting_tells_survive_a_move(monkeypatch, target, tell_priority, ask_priority):
-    """The reply to an ask that overtook them does not show that they have left the mailbox."""
+    """The reply to an ask that overtook them does not show that they have left the mailbox.
+
+    The ask overtakes them by its priority, or else because the agent's turn waits for it.
+    """
     async with VirtualCluster.local(3, **FAST) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(SlowNotebook)
@@ -90,10 +106,14 @@ async def test_waiting_tells_survive_a_move(monkeypatch, target, tell_priority, 
         agents, sender = cluster.hosts["a"].agents, cluster.hosts["c"]
         await (await agents.start(SlowNotebook, "notes", hints={"host": "a"})).read()
         notebook = sender.agents.get("notes").options(priority=tell_priority)
+        if ask_priority is None:
+            await (await agents.start(SlowNotebook, "helper", hints={"host": "c"})).read()
+            turn = asyncio.ensure_future(agents.get("notes").ask_helper())
+            await asyncio.sleep(0.05)  # tidy-ok: virtual time
         lines = [str(number) for number in range(100)]
         for line in lines:
             notebook.tell.append_slowly(line, 0.02)
-        await notebook.options(priority=ask_priority).read()
+        await (turn if ask_priority is None else notebook.options(priority=ask_priority).read())
         deliver = delay_envelopes(monkeypatch, "a", target)
         await agents.move("notes", target)
         await asyncio.sleep(0.1)  # tidy-ok: virtual time

@@ -11,19 +11,7 @@ def test_a_route_is_quiet_when_everything_has_arrived() -> None:
     assert route.quiet
     route.asks += 1
     assert not route.quiet
-    route.on_answered(0)
-    assert route.quiet
-
-
-def test_a_tell_is_known_to_have_arrived_by_the_answer_to_what_came_after_it() -> None:
-    route = Route("b")
-    route.tells += 1
-    assert not route.quiet
-    route.asks += 1
-    route.on_answered(tells_before=0)  # that ask had been sent before the tell
-    assert not route.quiet
-    route.asks += 1
-    route.on_answered(tells_before=1)
+    route.asks -= 1
     assert route.quiet
 
 
