@@ -887,6 +887,10 @@ class Activation:
             self.become(happening)
         if self._pump is not None and self._pump is not asyncio.current_task():
             self._pump.cancel()
+            turn = self.turn
+            if turn is not None and turn.committing and turn.message.kind == "ask":
+                # Before the task has ended, a deadline would find no turn and deny the commit.
+                self._end(turn.message, False, label_error(turn, self._cut_short(turn)))
         waiting: list[Message] = []
         for turn, task in list(self.shared_turns.items()):
             if not turn.started_at and not turn.message.ended:
