@@ -91,7 +91,10 @@ class Nemesis:
         cluster.queue.run_until(cluster.queue.now + 120, self._quiet)
         self.destroy_the_drained()
         cluster.settle()
-        cluster.run(30)
+        for _ in range(10):  # anti-entropy picks its peers at random
+            cluster.run(30)
+            if not cluster.missing():
+                break
 
     def _quiet(self) -> bool:
         waiting = [n for n in self.alive() if self.cluster.hosts[n].rebalancer.leaving]
