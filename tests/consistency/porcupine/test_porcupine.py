@@ -10,6 +10,7 @@ import os
 import subprocess
 from collections import Counter
 from collections.abc import Mapping
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,8 @@ SIM_SECONDS = 5.0
 time.
 """
 SIM_SEEDS = 12 if SOAK else 3
+CONCURRENT_OPERATIONS_MAX = 26
+"""Porcupine's search is exponential in the number of concurrent operations on one key."""
 STALE_SEEDS = range(6, 26)
 """The first is known to answer a read with what was overwritten; which do changes with the code."""
 FILES_MAX = 200
@@ -98,11 +101,23 @@ def test_a_correct_register_holds_and_each_fault_shows(porcupine: Path, tmp_path
     assert set(found) == set(systems.FAULTS) - {"none"}
 
 
+def concurrency(events: list[Event]) -> int:
+    """Return the largest number of operations that await a response on one key."""
+    keys, largest = {}, 0
+    for event in events:
+        if event.type == "invoke":
+            keys[event.process] = event.key
+            largest = max(largest, list(keys.values()).count(event.key))
+        else:
+            del keys[event.process]
+    return largest
+
+
 def test_histories_of_the_simulator(porcupine: Path, tmp_path: Path) -> None:
     """Real recordings of the product."""
-    histories = {
-        f"{seed}": simulated.recorded(seed, None, SIM_SECONDS) for seed in range(SIM_SEEDS)
-    }
+    recordings = ((f"{seed}", simulated.recorded(seed, None, SIM_SECONDS)) for seed in range(100))
+    decidable = (pair for pair in recordings if concurrency(pair[1]) <= CONCURRENT_OPERATIONS_MAX)
+    histories = dict(islice(decidable, SIM_SEEDS))
     assert all(len(events) > 50 for events in histories.values())
     assert compare(porcupine, tmp_path, histories) == {"held": SIM_SEEDS}
 
