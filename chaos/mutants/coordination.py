@@ -9,7 +9,7 @@ from typing import Any
 from quorate.chaos.mutants.mutant import HOLDING, LiveTest, live_only, mutant
 from quorate.core.errors import Unavailable
 from quorate.core.group import barriers, lease_keeper, leases
-from quorate.core.group.coordination_state import Row
+from quorate.core.group.guard_and_barrier_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
 from quorate.core.group.lease_validity import LeaseValidity
 from quorate.core.machine import locks

@@ -23,7 +23,14 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.claims import Claims, LocalParties
-from quorate.core.group.coordination_state import AGAIN_S, BARRIERS, Row, Rows, check_name, may_pass
+from quorate.core.group.guard_and_barrier_rows import (
+    AGAIN_S,
+    BARRIERS,
+    Row,
+    Rows,
+    check_name,
+    may_pass,
+)
 from quorate.core.group.leases import Lease
 from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks

@@ -27,7 +27,7 @@ from quorate.core.errors import (
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.disk_full_results import RemoteResults
 from quorate.core.group.failure_rules import Failure

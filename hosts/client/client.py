@@ -16,7 +16,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import ConfigError, QuorateError, UsageError
 from quorate.core.group.claims import Claims
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases

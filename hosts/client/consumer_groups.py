@@ -16,7 +16,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.leases import Leases
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S

@@ -22,7 +22,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb

@@ -9,7 +9,7 @@ import asyncio
 import math
 from contextlib import suppress
 
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 
 
 class IsolationSlot:

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from quorate.core.errors import NotFound, QuorateError, Stopped, Unavailable
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb, unset_options

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 
 from quorate.core.errors import Compacted, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.group.crash_isolation import CrashIsolation
+from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
 from quorate.hosts.queues.handler_runner import CLEAN_UP_S, GRACE_S

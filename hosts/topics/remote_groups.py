@@ -21,7 +21,7 @@ from typing import Final, NamedTuple, TypedDict
 from quorate.core import codec
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.group.crash_isolation import TIMER_SLACK_S, CrashIsolation
+from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S, CrashIsolation
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.retry import Retry

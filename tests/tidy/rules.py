@@ -150,7 +150,7 @@ _CALLERS = "futures, deadlines and cancellation of callers"
 _SOCKETS = "connections"
 _DISK = "files, LMDB and the commit thread"
 SHELLS: dict[str, str] = {
-    "core/group/crash_isolation.py": "its callers wait on the event loop",
+    "core/group/crash_suspect_lock.py": "its callers wait on the event loop",
     "core/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/platform.py": "what differs between operating systems",
     "core/tasks.py": "futures that outlive a cancelled caller",
@@ -189,7 +189,7 @@ SHELLS: dict[str, str] = {
     },
     **{
         f"core/group/{name}.py": _CALLERS
-        for name in ("barriers", "mirror", "coordination_state", "id_sequences")
+        for name in ("barriers", "mirror", "guard_and_barrier_rows", "id_sequences")
     },
     "core/group/history_reader.py": _CALLERS,
     **{

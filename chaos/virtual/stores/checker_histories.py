@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from quorate.chaos.virtual.stores.contexts import LAST_WINS
 from quorate.chaos.virtual.stores.history import Call, Calls, Edit
+from quorate.chaos.virtual.stores.seen_updates import LAST_WINS
 from quorate.consistency.check.history import NEVER, History, Operation, Outcome
 from quorate.consistency.replica.states import GROUP
 

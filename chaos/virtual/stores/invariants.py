@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.chaos.virtual.stores.checker_histories import RecordedStrongWrite
-from quorate.chaos.virtual.stores.contexts import context_of, covers
 from quorate.chaos.virtual.stores.history import Call, Calls, Dot, Edit, Vector
 from quorate.chaos.virtual.stores.host_view import HostView
+from quorate.chaos.virtual.stores.seen_updates import context_of, covers
 from quorate.chaos.virtual.stores.settings import RETAINED_RECORDS, Load
 from quorate.consistency.merkle.messages import STATE_DEPTH
 from quorate.consistency.replica import batches

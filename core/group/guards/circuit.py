@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final, Literal, NamedTuple
 
 from quorate.core.errors import BreakerOpen, LeaseExpired, QuorateError, Unavailable
-from quorate.core.group.coordination_state import AGAIN_S, BREAKERS, Row, Rows, may_pass
+from quorate.core.group.guard_and_barrier_rows import AGAIN_S, BREAKERS, Row, Rows, may_pass
 from quorate.core.group.guards.guard_state import GuardState, Options
 from quorate.core.group.transport import GroupTransport
 

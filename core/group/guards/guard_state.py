@@ -12,7 +12,7 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core.errors import QuorateError
-from quorate.core.group.coordination_state import Row, Rows
+from quorate.core.group.guard_and_barrier_rows import Row, Rows
 from quorate.core.group.guards.deadlines import Deadlines
 from quorate.core.group.transport import GroupTransport
 

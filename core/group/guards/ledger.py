@@ -13,7 +13,7 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from quorate.core.group.coordination_state import Row
+from quorate.core.group.guard_and_barrier_rows import Row
 from quorate.core.group.lease_validity import DRIFT_RATIO
 
 PARTS: Final = 1_000_000

@@ -11,7 +11,7 @@ from typing import Any, Final, Self
 
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import QuorateError, Timeout, UsageError
-from quorate.core.group.coordination_state import check_name, check_number
+from quorate.core.group.guard_and_barrier_rows import check_name, check_number
 from quorate.core.group.guards.guard_state import Options
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.guards.ledger import PARTS

@@ -8,7 +8,7 @@ from typing import Any
 
 from quorate.core import codec
 from quorate.core.errors import QuorateError
-from quorate.core.group.coordination_state import BREAKERS, FORMAT, LIMITS
+from quorate.core.group.guard_and_barrier_rows import BREAKERS, FORMAT, LIMITS
 from quorate.core.group.guards.circuit import REST, STATE, USUAL
 from quorate.core.group.guards.guard_state import OPTIONS
 from quorate.core.group.guards.ledger import PARTS

@@ -24,7 +24,7 @@ from quorate.core.errors import (
     Stopped,
     UsageError,
 )
-from quorate.core.group.coordination_state import AGAIN_S, LIMITS, Rows, may_pass
+from quorate.core.group.guard_and_barrier_rows import AGAIN_S, LIMITS, Rows, may_pass
 from quorate.core.group.guards import ledger
 from quorate.core.group.guards.guard_state import OPTIONS, GuardState, Options
 from quorate.core.group.guards.ledger import PARTS, Ledger

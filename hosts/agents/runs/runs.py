@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, RunStarted, UsageError
-from quorate.core.group.coordination_state import check_number
+from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
 from quorate.core.pagination import LocalPages, Page, Pages, paged

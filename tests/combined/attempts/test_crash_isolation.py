@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate.core.group.crash_isolation import APART_FIRST_S, CrashIsolation
+from quorate.core.group.crash_suspect_lock import APART_FIRST_S, CrashIsolation
 
 
 @pytest.mark.parametrize("leaves_s", [0.01, 3.0, 100.0])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate import UsageError
-from quorate.core.group import coordination_state, namespaces
+from quorate.core.group import guard_and_barrier_rows, namespaces
 from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient, Problem
 from tests.consistency.store.sides import running
@@ -31,9 +31,9 @@ async def namespaces_in_use_are_refused():
 def test_reserved_namespaces_are_refused_and_similar_names_are_not():
     run_scenario(namespaces_in_use_are_refused())
     assert namespaces.CALLER_MAINTAINED == (
-        coordination_state.LIMITS,
-        coordination_state.BREAKERS,
-        coordination_state.BARRIERS,
+        guard_and_barrier_rows.LIMITS,
+        guard_and_barrier_rows.BREAKERS,
+        guard_and_barrier_rows.BARRIERS,
     )
 
 

@@ -13,7 +13,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.coordination_state import Rows
+from quorate.core.group.guard_and_barrier_rows import Rows
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.queues.request_retries import with_retries

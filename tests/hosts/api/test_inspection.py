@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from quorate.core.group.coordination_state import BREAKERS
+from quorate.core.group.guard_and_barrier_rows import BREAKERS
 from quorate.hosts.client import frames
 from quorate.hosts.client.dial import process_name
 from quorate.hosts.client.queues import RemoteJobs

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 import quorate
-from quorate.core.group.coordination_state import BREAKERS, LIMITS
+from quorate.core.group.guard_and_barrier_rows import BREAKERS, LIMITS
 from quorate.core.group.guards import guards
 from tests.core.group.guards.hosts import cut_off, heal, scenario
 from tests.hosts.agents.runs.hosts import pause
