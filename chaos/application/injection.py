@@ -208,7 +208,7 @@ class Injection:
     def _strike(self, name: str, fault: FaultSpec) -> None:
         if not self._is_on() or not self._is_chosen(name):
             return
-        if self._inject(fault.kind, random.Random(fault.dice)):
+        if self._inject(fault.kind, random.Random(fault.seed)):
             self._count(name, fault.kind)
 
     def _inject(self, kind: str, rng: random.Random) -> bool:
@@ -227,7 +227,7 @@ class Injection:
         if not self._is_on() or not self._is_chosen(name):
             return
         aim, since_s = AIMED[fault.kind], self._world.now - RECENT_S
-        rng = random.Random(fault.dice)
+        rng = random.Random(fault.seed)
         armed = _Armed(name, fault.kind, aim.strike, rng, aim.roles, aim.exposes)
         self._armed[fault.kind] = armed
         weights = {

@@ -18,11 +18,11 @@ from quorate.chaos.virtual.world import World
 
 @dataclass(frozen=True, slots=True)
 class FaultSpec:
-    """One scheduled fault. `dice` is the seed of its random generator."""
+    """One scheduled fault. `seed` initialises its random generator."""
 
     at_s: float
     kind: str
-    dice: int
+    seed: int
 
 
 Kind = Callable[["Nemesis", random.Random], object]
@@ -72,7 +72,7 @@ class Nemesis:
     def _strike(self, fault: FaultSpec) -> None:
         if not self.over:
             self.counts[fault.kind] = self.counts.get(fault.kind, 0) + 1
-            self._kinds[fault.kind](self, random.Random(fault.dice))
+            self._kinds[fault.kind](self, random.Random(fault.seed))
 
     def calm(self) -> None:
         """Stop injecting faults, and repair all active ones."""

@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.consistency.events import snapshot_policy
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 from quorate.consistency.events.reader import EventReadOptions, LogReader
 from quorate.consistency.events.snapshot_policy import (
     FoldFunction,
@@ -25,7 +25,7 @@ from quorate.core.errors import QuorateError, Unreadable
 class FoldRunner:
     """The rebuilds of one log on one host."""
 
-    def __init__(self, port: LogPort, keys: Keys, reading: LogReader, every_events: int) -> None:
+    def __init__(self, port: LogStorage, keys: Keys, reading: LogReader, every_events: int) -> None:
         self._port = port
         self._keys = keys
         self._reading = reading

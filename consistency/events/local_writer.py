@@ -13,7 +13,7 @@ import asyncio
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
-from quorate.consistency.events.port import EventReceipt, LogPort
+from quorate.consistency.events.port import EventReceipt, LogStorage
 from quorate.consistency.events.reader import INDEXED, EventIdIndex
 from quorate.core.errors import QuorateError
 
@@ -31,7 +31,7 @@ class Written(NamedTuple):
 class LocalEventWriter:
     """This host's strand of one log."""
 
-    def __init__(self, port: LogPort, keys: Keys, copies: EventIdIndex) -> None:
+    def __init__(self, port: LogStorage, keys: Keys, copies: EventIdIndex) -> None:
         self._copies = copies
         self._port = port
         self._keys = keys
@@ -42,7 +42,7 @@ class LocalEventWriter:
         self._folders_lost = 0
         self._turn = asyncio.Lock()
 
-    async def append(self, event: Event, options: dict[str, Any], port: LogPort) -> Written:
+    async def append(self, event: Event, options: dict[str, Any], port: LogStorage) -> Written:
         """Assign the event its strand, number and stamp, and write it.
 
         `options` are store update options. `port` is the store with the caller's defaults.
@@ -80,7 +80,9 @@ class LocalEventWriter:
         self._used(made)
         return Written(made, await waiting, False)
 
-    async def _append_slowly(self, event: Event, options: dict[str, Any], port: LogPort) -> Written:
+    async def _append_slowly(
+        self, event: Event, options: dict[str, Any], port: LogStorage
+    ) -> Written:
         made = self._numbered(event)
         if made.event_id is not None:
             await self._index(made, made.event_id, options, port)
@@ -98,7 +100,7 @@ class LocalEventWriter:
         return Written(made, kept, False)
 
     async def _index(
-        self, event: Event, event_id: str, options: dict[str, Any], port: LogPort
+        self, event: Event, event_id: str, options: dict[str, Any], port: LogStorage
     ) -> None:
         """Write the entries that `EventIdIndex` reads, together, to share one disk sync."""
         outcomes = await asyncio.gather(

@@ -11,7 +11,7 @@ from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.local_writer import LocalEventWriter
 from quorate.consistency.events.notifier import Notifier
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
@@ -70,7 +70,7 @@ class AppendReceipt(NamedTuple):
 class LogParts:
     """The writers of one log on one host. There must be only one instance per log and host."""
 
-    def __init__(self, port: LogPort, name: str) -> None:
+    def __init__(self, port: LogStorage, name: str) -> None:
         self.keys = Keys(named.check_log_name(name))
         self.strong = StrongStrand(port, self.keys)
         self.copies = EventIdIndex(port, self.keys, self.strong)
@@ -97,7 +97,7 @@ class EventLog:
 
     def __init__(
         self,
-        port: LogPort,
+        port: LogStorage,
         name: str,
         *,
         parts: LogParts | None = None,

@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 from quorate.consistency.events.event import check_log_name
 from quorate.consistency.events.log import SNAPSHOT_EVERY_EVENTS, EventLog, LogParts
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 
 LOGS_KEPT = 10_000
 
@@ -26,7 +26,7 @@ class Logs:
     def open(
         self,
         name: str,
-        port: LogPort,
+        port: LogStorage,
         *,
         consistency: str,
         snapshot_every: int = SNAPSHOT_EVERY_EVENTS,

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 from quorate.core.tasks import cancel_and_wait
 
 POLL_S = 0.25
@@ -21,7 +21,7 @@ RECHECK_S = 5.0
 class Notifier:
     """Signals changes under one prefix in this host's replica."""
 
-    def __init__(self, port: LogPort, prefix: str) -> None:
+    def __init__(self, port: LogStorage, prefix: str) -> None:
         self._port = port
         self._prefix = prefix
         self._event = asyncio.Event()

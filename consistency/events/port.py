@@ -18,7 +18,7 @@ class EventReceipt(NamedTuple):
     """Makes the session token that covers it."""
 
 
-class LogPort(Protocol):
+class LogStorage(Protocol):
     """One store on one host."""
 
     @property

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_row
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 from quorate.consistency.events.snapshot_policy import Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.core.errors import Unavailable
@@ -61,7 +61,7 @@ class EventIdIndex:
     A grow-only set lists the positions of all copies outside the strong strand. A register names
     one of them, and is all that hosts of earlier releases read and write."""
 
-    def __init__(self, port: LogPort, keys: Keys, strong: StrongStrand) -> None:
+    def __init__(self, port: LogStorage, keys: Keys, strong: StrongStrand) -> None:
         self._port = port
         self._keys = keys
         self._strong = strong
@@ -143,7 +143,7 @@ class EventReadOptions(NamedTuple):
 class LogReader:
     """Reads one log on one host."""
 
-    def __init__(self, port: LogPort, keys: Keys, strong: StrongStrand) -> None:
+    def __init__(self, port: LogStorage, keys: Keys, strong: StrongStrand) -> None:
         self._port = port
         self._keys = keys
         self._strong = strong

@@ -1,4 +1,4 @@
-"""The implementation of `LogPort` for a real store."""
+"""The implementation of `LogStorage` for a real store."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from quorate.core.errors import Unreadable
 from quorate.core.group.group import Group
 
 
-class BaseLogPort:
-    """The part of `LogPort` that the logs of stores and of agents share."""
+class BaseLogStorage:
+    """The part of `LogStorage` that the logs of stores and of agents share."""
 
     def __init__(self, plane: StoreContext, store: str, group: Group) -> None:
         self._plane = plane
@@ -43,8 +43,8 @@ class BaseLogPort:
         return self._plane.listen(self.store, prefix, listener)
 
 
-class StorePort(BaseLogPort):
-    """Adapts a store and its keyspace to `LogPort`."""
+class StoreLogStorage(BaseLogStorage):
+    """Adapts a store and its keyspace to `LogStorage`."""
 
     def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:
         super().__init__(core.plane, store.name, core.plane.group)

@@ -21,7 +21,7 @@ from quorate.consistency.events.event import (
     from_row,
     to_row,
 )
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 from quorate.core import codec
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded, QuorateError, Stopped, Timeout
@@ -70,7 +70,7 @@ class _Head(NamedTuple):
 class StrongStrand:
     """The strong strand of one log, as one host appends to it and reads it."""
 
-    def __init__(self, port: LogPort, keys: Keys) -> None:
+    def __init__(self, port: LogStorage, keys: Keys) -> None:
         self._port = port
         self._keys = keys
         self._ns = f"e:{port.store}"

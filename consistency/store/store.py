@@ -10,7 +10,7 @@ from quorate.consistency.cache.host_local_map import LocalLayer
 from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.logs import Logs
-from quorate.consistency.events.port import LogPort
+from quorate.consistency.events.port import LogStorage
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
@@ -54,7 +54,7 @@ class StoreComponents:
     writes: Writes
     reads: Reads
     listing: Listing
-    log_port: Callable[[Store, Keyspace, bool], LogPort]
+    log_port: Callable[[Store, Keyspace, bool], LogStorage]
 
     def __post_init__(self) -> None:
         self.direct = DirectWrites(self.core)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.consistency.events.store_adapter import StorePort
+from quorate.consistency.events.store_adapter import StoreLogStorage
 from quorate.consistency.replica.definitions import (
     SIBLINGS_MAX,
     StoreDef,
@@ -133,7 +133,7 @@ class HostStores:
             core = Keyspace(self.plane, definition)
             writes, reads = Writes(core, self.forward, self.request_ids), Reads(core, self.forward)
             parts = self._parts[name] = StoreComponents(
-                core, writes, reads, Listing(core, self.forward), StorePort
+                core, writes, reads, Listing(core, self.forward), StoreLogStorage
             )
             parts.ready = lambda until: self._ready(parts, until)
         if name in self.plane.catalog.agreed:

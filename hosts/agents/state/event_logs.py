@@ -25,7 +25,7 @@ from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.port import EventReceipt
 from quorate.consistency.events.reader import EventIdIndex
-from quorate.consistency.events.store_adapter import BaseLogPort
+from quorate.consistency.events.store_adapter import BaseLogStorage
 from quorate.consistency.events.strong import NewEvent
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
@@ -97,8 +97,8 @@ class _Group:
         return await self._group.read_point("local" if here else level, timeout)
 
 
-class AgentPort(BaseLogPort):
-    """`LogPort` over the state of one agent."""
+class AgentLogStorage(BaseLogStorage):
+    """`LogStorage` over the state of one agent."""
 
     def __init__(
         self, progress: Progress, settling: CommitResolver, reads: StateReads, turns: Turns
@@ -179,7 +179,7 @@ class ActivationStrand:
     """
 
     def __init__(
-        self, progress: Progress, port: AgentPort, keys: AgentKeys, copies: EventIdIndex
+        self, progress: Progress, port: AgentLogStorage, keys: AgentKeys, copies: EventIdIndex
     ) -> None:
         self._copies = copies
         self._progress = progress
@@ -263,7 +263,7 @@ class ActivationStrand:
 class StrongRecords:
     """The strong strand. Its events are strong records that the turn's fenced commit writes."""
 
-    def __init__(self, progress: Progress, port: AgentPort, keys: AgentKeys) -> None:
+    def __init__(self, progress: Progress, port: AgentLogStorage, keys: AgentKeys) -> None:
         self._progress = progress
         self._port = port
         self._keys = keys
@@ -339,7 +339,7 @@ class AgentLogs:
         self._settling = settling
         self._reads = reads
         self._turns = turns
-        self._parts: dict[str, tuple[LogParts, AgentPort]] = {}
+        self._parts: dict[str, tuple[LogParts, AgentLogStorage]] = {}
 
     def open(self, name: str, *, consistency: str, snapshot_every: int) -> EventLog:
         """Open a log by name. Raises `UsageError`, `LimitExceeded`."""
@@ -354,7 +354,7 @@ class AgentLogs:
             if len(self._parts) >= LOGS_MAX:
                 raise LimitExceeded(f"{LOGS_MAX} logs of this agent are open already")
             progress = self._progress
-            port = AgentPort(progress, self._settling, self._reads, self._turns)
+            port = AgentLogStorage(progress, self._settling, self._reads, self._turns)
             keys = AgentKeys(name, progress.keys.prefix)
             parts = LogParts(port, name)
             parts.keys = keys

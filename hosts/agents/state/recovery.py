@@ -53,7 +53,7 @@ class Recovery:
     def __init__(self, shared: SharedState, context: AgentContext) -> None:
         self._shared = shared
         self._context = context
-        self._having = RecoveryRpc(context, lambda: shared.request_handler.plane)
+        self._rpc = RecoveryRpc(context, lambda: shared.request_handler.plane)
         self._reports: OrderedDict[tuple[str, int, int], RecoveryReport] = OrderedDict()
         """By (scope, the new epoch, the epoch of the reported turns)."""
         self._synced_at: dict[str, float] = {}
@@ -103,7 +103,7 @@ class Recovery:
         until = min(until, plane.clock.monotonic() + BARRIER_S)
         peers = [p for p in context.members() if p != context.host_id and context.is_up(p)]
         answers = await asyncio.gather(
-            *(self._having.ask(peer, scope, until) for peer in peers), return_exceptions=True
+            *(self._rpc.ask(peer, scope, until) for peer in peers), return_exceptions=True
         )
         states, missing = 0, list[str]()
         for peer, answer in zip(peers, answers, strict=True):
@@ -261,16 +261,16 @@ class Recovery:
     # --- shutdown ---------------------------------------------------------------------------------
 
     def stop(self) -> None:
-        self._having.stop()
+        self._rpc.stop()
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await self._having.wait_stopped()
+        await self._rpc.wait_stopped()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def statistics(self) -> dict[str, object]:
         return {
             "reports": len(self._reports),
             **{f"{name}_total": count for name, count in self._counts.items()},
-            **self._having.statistics(),
+            **self._rpc.statistics(),
         }

@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.state.event_logs import AgentPort
+from quorate.hosts.agents.state.event_logs import AgentLogStorage
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateReads
 from tests.hosts.agents.state.state_cluster import cut
@@ -94,7 +94,7 @@ def test_an_append_that_does_not_fetch_the_strands_is_caught(monkeypatch):
     async def without_fetch(self, key, options):
         return self.turns.writing(key)
 
-    monkeypatch.setattr(AgentPort, "_buffer_for", without_fetch)
+    monkeypatch.setattr(AgentLogStorage, "_buffer_for", without_fetch)
     assert run_scenario(after_move()) == {**EXPECTED, "read": [3], "rebuild": 3, "version": 1}
 
 
