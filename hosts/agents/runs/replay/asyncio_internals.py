@@ -33,6 +33,10 @@ GATHERED: Final = "_children"
 """The attribute in which the future of `gather` holds its arguments."""
 UNRETRIEVED: Final = "_log_traceback"
 """The attribute of a future that is true while it has an exception that nobody has retrieved."""
+ERROR: Final = "_exception"
+"""The attribute of a future that holds its exception. Reading it does not retrieve that."""
+OUTER: Final = "outer"
+"""The variable in which `gather` and `shield` share their own future with their callbacks."""
 EXPIRED_WAIT: Final = "_cancel_and_wait"
 """The function in which a `wait_for` without time waits for the task that it has cancelled."""
 WRAPPERS: Final = {"wait_for": "fut", EXPIRED_WAIT: "fut", "shield": "inner"}
@@ -102,7 +106,7 @@ def check_asyncio() -> None:
         "timeout(0)": ("call_soon", TIMEOUTS) in _trace(partial(_wait_within, 0)),
         "as_completed": ("create_task", AS_COMPLETED, FUTURES) in _trace(_start_as_completed),
         "gather": hasattr(tasks.gather(asyncio.Future[None]()), GATHERED),
-        "Future": hasattr(asyncio.Future, UNRETRIEVED),
+        "Future": hasattr(asyncio.Future, UNRETRIEVED) and hasattr(asyncio.Future, ERROR),
     }
     if changed := [f"asyncio.{name}" for name, is_true in holds.items() if not is_true]:
         raise UsageError(

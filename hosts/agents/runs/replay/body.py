@@ -11,8 +11,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import lru_cache, partial
 from hashlib import blake2b
 from pathlib import Path
-from types import CodeType, TracebackType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
+from types import CodeType
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 from zlib import crc32
 
 from quorate.core import codec, typed
@@ -21,7 +21,7 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
-from quorate.hosts.agents.runs.replay.asyncio_internals import UNRETRIEVED, check_asyncio
+from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
@@ -58,17 +58,6 @@ class _ContinueAsNew(BaseException):
     def __init__(self, arguments: bytes) -> None:
         super().__init__("quorate.continue_as_new() was called")
         self.arguments = arguments
-
-
-class _TaskFailure(NamedTuple):
-    """The last task that a recorded error has ended."""
-
-    task: asyncio.Task[Any] | None
-    error: BaseException
-    traceback: TracebackType | None
-    """That of `error` when the task ended. It changes if another task raises the error again."""
-    related: set[object]
-    """The siblings and children of all tasks that the error has ended."""
 
 
 @lru_cache(maxsize=1024)
@@ -134,8 +123,6 @@ class Body:
         self._sections: Counter[str] = Counter()
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
-        self._task_failures: dict[int, _TaskFailure] = {}
-        """By the number of the error's row."""
         self.sequencer.scheduler.on_task_error = self._on_task_error
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
@@ -148,9 +135,6 @@ class Body:
     def discard(self) -> None:
         """End this execution without an outcome."""
         self.sequencer.end(Outcome())
-        # A later execution may handle these errors, so asyncio must not log them as unretrieved.
-        for failure in self._task_failures.values():
-            setattr(failure.task, UNRETRIEVED, False)
 
     # --- the main task ----------------------------------------------------------------------------
 
@@ -175,7 +159,6 @@ class Body:
         except BaseException as error:
             if self.sequencer.scheduler.current is None or isinstance(error, KeyboardInterrupt):
                 raise  # the coroutine is being closed, or the process ends
-            self._on_task_error(self.sequencer.scheduler.current, error)
             outcome = self._failure(error)
         self.sequencer.end_if_replayed(outcome)
 
@@ -213,23 +196,14 @@ class Body:
         if ahead and not self.sequencer.cancelled:
             why = f"{type(error).__name__}: {text_of(error)[:300]}"
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
-        # Later failures of other tasks are causes too, if no task got to handle them.
-        causes, abandoned = set(self._causes(error, set())), set[object]()
-        for number, failure in sorted(self._task_failures.items()):
-            is_unseen = abandoned and getattr(failure.task, UNRETRIEVED)
-            is_caught = failure.error.__traceback__ is not failure.traceback
-            if number in causes or is_unseen or (failure.related & abandoned and not is_caught):
-                causes.add(number)
-                abandoned |= failure.related
+        causes = self.sequencer.failures.with_undelivered(set(self._causes(error, set())))
         return Outcome(error=error, causes=tuple(causes))
 
     def _on_task_error(self, strand: BodyTask, error: BaseException) -> None:
-        for number in self._causes(error, set()):
-            related = {strand.siblings, strand.child_group(None)}
-            if earlier := self._task_failures.get(number):
-                related |= earlier.related
-            failure = _TaskFailure(strand.task, error, error.__traceback__, related)
-            self._task_failures[number] = failure
+        if strand.task is not None and (
+            isinstance(error, Exception) or self.sequencer.scheduler.closed
+        ):
+            self.sequencer.failures.watch(strand.task, set(self._causes(error, set())))
 
     def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int, None, None]:
         """Yield the numbers of the rows whose results led to this exception."""

@@ -93,7 +93,7 @@ class BodyScheduler:
         self.io_count = self.io_order = 0
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
-        self.on_task_error: Callable[[BodyTask, Exception], None] = lambda strand, error: None
+        self.on_task_error: Callable[[BodyTask, BaseException], None] = lambda strand, error: None
         self._loop = loop
         self._on_io = on_io
         self._on_timer = on_timer
@@ -286,7 +286,7 @@ class BodyScheduler:
 
     def forget(self, strand: BodyTask, error: BaseException | None) -> None:
         """The task has ended."""
-        if not isinstance(error, StopIteration) and isinstance(error, Exception):
+        if error is not None and not isinstance(error, StopIteration):
             self.on_task_error(strand, error)
         self._strands.pop(strand, None)
         strand.task = strand.waits_on = None
@@ -304,7 +304,6 @@ class BodyScheduler:
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
         strand = BodyTask(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
         strand.cleans_up |= sys.exception() is not None
-        strand.siblings = parent.child_group(sys.exception())
         strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
             self._unordered.setdefault(unordered, []).append(strand)

@@ -20,6 +20,7 @@ from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
+from quorate.hosts.agents.runs.replay.task_failures import TaskFailures
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, BodyTask, digest, simple_text
 from quorate.hosts.agents.runs.replay.timeout import ReplayTimeout
 from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, label
@@ -59,6 +60,7 @@ class Sequencer:
         self._loop = asyncio.get_running_loop()
         self._history, self._executor, self._now = history, executor, now
         self._version, self._code = version, code
+        self.failures = TaskFailures()
         self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self.marks: dict[str, bytes | None] = {}
@@ -437,15 +439,16 @@ class Sequencer:
         """End the execution because this host cannot go on with it."""
         if not self.outcome.done():
             self.outcome.set_exception(error)
-            self._close()
+            self._close(is_final=False)
 
     def end(self, outcome: Outcome) -> None:
         """End the execution, and cancel whatever the body still waits for."""
         if not self.outcome.done():
             self.outcome.set_result(outcome)
-            self._close()
+            self._close(is_final=outcome != Outcome() and not outcome.mismatch)
 
-    def _close(self) -> None:
+    def _close(self, *, is_final: bool) -> None:
+        self.failures.close(is_final=is_final)
         self._wake_at(math.inf)
         self.scheduler.close()
         if self._main.task is not None:

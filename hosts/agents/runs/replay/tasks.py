@@ -65,8 +65,6 @@ class BodyTask(Coroutine[Any, Any, Any]):
     task: asyncio.Task[Any] | None = None
     cleans_up = False
     """It was created while an exception was being handled."""
-    siblings: object = None
-    """The `child_group` of its parent that it belongs to."""
     waits_for_own_event = False
     """It does nothing but wait for an event that only the body can set."""
     race = 0
@@ -103,10 +101,6 @@ class BodyTask(Coroutine[Any, Any, Any]):
 
     def belongs_to(self, scheduler: Scheduler) -> bool:
         return self._scheduler is scheduler
-
-    def child_group(self, handled: BaseException | None) -> object:
-        """Identify the tasks that this one creates while it handles that exception, or none."""
-        return self.id, id(handled)
 
     def place(self, what: str) -> int:
         """Identify the next thing of this description that the task creates or asks for."""

@@ -7,6 +7,8 @@ from contextlib import suppress
 import pytest
 
 import quorate
+from quorate.chaos.virtual.cluster import run
+from quorate.hosts.agents.runs.steps import current_run
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
 
@@ -20,14 +22,39 @@ def fails_once(name, seconds=0.0):
     return quorate.step(name, call)
 
 
-async def retried(body):
-    """Let the body fail, retry it once, and return the effects of the retry."""
+@pytest.fixture(params=["plain", "wrapping"])
+def factory(request):
+    def wrapping(loop, coroutine, **options):
+        async def wrapper():
+            return await coroutine
+
+        task = asyncio.Task(wrapper(), loop=loop, **options)
+        task.add_done_callback(lambda _: coroutine.close())  # it may never have started
+        return task
+
+    return wrapping if request.param == "wrapping" else None
+
+
+def with_factory(factory, body):
+    """Create the body's tasks as if the loop had this task factory."""
+
+    def main(agent):
+        current_run.get().sequencer.scheduler._hooks.factory = factory
+        return body(agent)
+
+    return main
+
+
+async def retried(body, times=1):
+    """Let the body fail, retry it, and return the effects of the retries."""
     EFFECTS.clear()
     async with stage(1) as one:
         await one.start(body, wait_s=10)
-        assert one.run.status == "failed"
         before = len(EFFECTS)
-        await one.run.retry()
+        for _ in range(times):
+            assert one.run.status == "failed"
+            await one.run.retry()
+            await pause(10)
         await one.run
         return EFFECTS[before:]
 
@@ -59,7 +86,9 @@ async def test_a_failure_that_another_task_collected_during_the_cleanup_stays():
 
 
 @pytest.mark.parametrize("collects", [False, True])
-async def test_one_retry_repeats_all_failures_of_the_gather_that_ended_the_run(collects):
+async def test_one_retry_repeats_all_failures_of_a_gather_unless_it_collected_them(
+    collects, factory
+):
     async def body(_):
         try:
             parts = fails_once("tea"), fails_once("jam", 1)
@@ -71,7 +100,7 @@ async def test_one_retry_repeats_all_failures_of_the_gather_that_ended_the_run(c
             await step("log")
             raise
 
-    assert await retried(body) == ["tea", "jam"]
+    assert await retried(with_factory(factory, body), 2 if collects else 1) == ["tea", "jam"]
 
 
 @pytest.mark.parametrize("replays", [False, True])
@@ -148,8 +177,8 @@ async def ship_or_clean_up():
         raise
 
 
-@pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather])
-async def test_one_retry_repeats_a_background_task_that_failed_during_the_cleanup(start):
+@pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather, asyncio.shield])
+async def test_one_retry_repeats_a_background_task_that_failed_during_the_cleanup(start, factory):
     async def body(_):
         mail = start(fails_once("mail", 2))
         try:
@@ -158,16 +187,19 @@ async def test_one_retry_repeats_a_background_task_that_failed_during_the_cleanu
         finally:
             mail.cancel()
 
-    assert await retried(body) == ["ship", "mail"]
+    assert await retried(with_factory(factory, body)) == ["ship", "mail"]
 
 
 @pytest.mark.parametrize("is_handled", [False, True])
 async def test_a_failure_in_an_unrelated_task_is_repeated_unless_it_was_handled(is_handled):
     async def notify():
         mail = asyncio.ensure_future(fails_once("mail", 2))
-        await step("print", 3 if is_handled else 5)
-        with suppress(ConnectionError):
-            await mail
+        try:
+            await step("print", 3 if is_handled else 5)
+            with suppress(ConnectionError):
+                await mail
+        finally:
+            mail.cancel()  # or asyncio reports its error when the run has failed
 
     effects = await retried(lambda _: asyncio.gather(ship_or_clean_up(), notify()))
     assert effects == (["ship"] if is_handled else ["ship", "mail", "print"])
@@ -216,9 +248,67 @@ async def test_a_background_failure_that_the_cleanup_caught_stays(start, fails_a
     assert await retried(body) == ["ship"]
 
 
-async def test_a_failure_that_a_later_execution_handles_is_not_reported_as_unretrieved():
+@pytest.mark.parametrize("collects", [False, True])
+@pytest.mark.parametrize("is_gathered", [False, True])
+async def test_a_failure_that_the_cleanup_inspected_stays(collects, is_gathered, factory):
+    async def body(_):
+        card = asyncio.ensure_future(fails_once("card", 2))
+        try:
+            ship = fails_once("ship", 1)
+            await (asyncio.gather(ship, card) if is_gathered else ship)
+        finally:
+            await quorate.sleep(3)
+            if await asyncio.gather(card, return_exceptions=True) if collects else card.exception():
+                await step("invoice")
+
+    # The `gather` raises the failure that stayed, so that only a second retry gets past it.
+    effects = await retried(with_factory(factory, body), 2 if is_gathered else 1)
+    assert "ship" in effects
+    assert ("card" in effects) == is_gathered
+
+
+async def test_all_failures_of_a_gather_that_the_cleanup_caught_stay():
+    async def body(_):
+        payments = asyncio.gather(fails_once("card", 2), fails_once("bank", 3))
+        try:
+            await ship_or_clean_up()
+        finally:
+            try:
+                await payments
+            except ConnectionError:
+                await step("invoice")
+
+    assert await retried(body) == ["ship"]
+
+
+def test_a_failure_that_a_finished_run_never_retrieved_is_reported():
     async def body(_):
         mail = asyncio.ensure_future(fails_once("mail"))
+        await asyncio.wait([mail])
+
+    async def scenario():
+        EFFECTS.clear()
+        async with stage(1) as one:
+            await one.start(body, wait_s=5)
+            await one.run
+            gc.collect()
+            await pause(1)
+
+    with pytest.raises(AssertionError, match=r"nobody caught .* mail"):
+        run(scenario())
+
+
+@pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather, asyncio.shield])
+@pytest.mark.parametrize("failure", ["step", "own", "pending"])
+async def test_a_failure_that_a_later_execution_handles_is_not_reported(start, failure, factory):
+    async def send():
+        if failure == "step":
+            await fails_once("mail")
+        await quorate.sleep(30 if failure == "pending" else 0.1)
+        raise ConnectionError
+
+    async def body(_):
+        mail = start(send())
         await quorate.receive("go")
         with suppress(ConnectionError):
             await mail
@@ -226,7 +316,7 @@ async def test_a_failure_that_a_later_execution_handles_is_not_reported_as_unret
 
     EFFECTS.clear()
     async with stage(3) as one:  # raises whatever asyncio reports
-        await one.start(body, wait_s=1)
+        await one.start(with_factory(factory, body), wait_s=1)
         await one.replay()
         await one.run.send("go", 1)
         assert await one.run == "handled"
