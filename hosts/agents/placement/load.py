@@ -222,10 +222,10 @@ class ControlGroups:
         self._memory = [
             (folder / bound, folder / use, prefix)
             for controller, (bound, use, prefix) in MEMORY_FILES.items()
-            for folder in self._having(controller, bound)
+            for folder in self._folders_with(controller, bound)
         ]
 
-    def _having(self, controller: str, file: str) -> Iterator[Path]:
+    def _folders_with(self, controller: str, file: str) -> Iterator[Path]:
         own = Path(self._paths.get(controller, ""))
         for path in (own, *own.parents):
             with suppress(OSError):
@@ -235,7 +235,7 @@ class ControlGroups:
     def cores(self, there: int) -> int:
         """Return how many of the `there` cores the process may use, rounded up."""
         for controller, files in CPU_FILES.items():
-            for folder in self._having(controller, files[0]):
+            for folder in self._folders_with(controller, files[0]):
                 with suppress(OSError, ValueError):
                     text = " ".join((folder / file).read_text() for file in files)
                     quota, period = map(int, text.split())
