@@ -52,10 +52,12 @@ def offers(monkeypatch):
     return accepted
 
 
-@pytest.mark.parametrize("seed", range(300 if os.environ.get("QUORATE_SOAK") else 2))
-def test_a_seed_holds_with_offers(seed, offers):
-    report = report_of(seed)
-    assert report.verdict == "held" and offers, report.findings
+@pytest.mark.parametrize("first", range(0, 300 if os.environ.get("QUORATE_SOAK") else 2, 2))
+def test_two_seeds_hold_with_offers(first, offers):
+    """Only an idle worker gets offers, so about one seed in a hundred has none."""
+    for report in map(report_of, (first, first + 1)):
+        assert report.verdict == "held", (report.seed, report.findings)
+    assert offers
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)
