@@ -22,8 +22,8 @@ class TaskFailures:
     def __init__(self) -> None:
         self._rows: WeakKeyDictionary[asyncio.Future[Any], set[int]] = WeakKeyDictionary()
         """The numbers of the rows that led to each future's error."""
-        self._origins: dict[int, asyncio.Future[Any]] = {}
-        """The first task that each of those rows has ended."""
+        self._last_tasks: dict[int, asyncio.Future[Any]] = {}
+        """The last task that each of those rows has ended."""
         self._postponed: dict[asyncio.Future[Any], list[asyncio.Future[Any]]] = {}
         """The futures whose mark is postponed, each with the outer futures that took its error."""
         self._is_closed = self._is_discarded = False
@@ -31,8 +31,8 @@ class TaskFailures:
     def watch(self, future: asyncio.Future[Any], rows: set[int]) -> None:
         """Track a future that is about to end with an error. `rows` led to that error."""
         self._rows[future] = rows
-        for number in rows:
-            self._origins.setdefault(number, future)
+        if isinstance(future, asyncio.Task):
+            self._last_tasks.update(dict.fromkeys(rows, future))
         # A subclass would not do, because the application's task factory chooses the class.
         future.exception = partial(self._exception, future)
         future.cancel = partial(self._cancel, future)
@@ -54,7 +54,7 @@ class TaskFailures:
 
         first = min(causes, default=sys.maxsize)
         return causes | {
-            n for n, task in self._origins.items() if n > first and is_undelivered(task)
+            n for n, task in self._last_tasks.items() if n > first and is_undelivered(task)
         }
 
     def close(self, *, is_final: bool) -> None:
@@ -76,12 +76,15 @@ class TaskFailures:
         return type(future).cancelled(future)
 
     def _watch_outer(self, future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
-        """Track and return the future of the `gather` or `shield` that is reading this one."""
+        """Track the future of the `gather` or `shield` that is reading this one.
+
+        Returns that future, unless it collects errors and so delivers them.
+        """
         caller = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
         outer = caller.f_locals.get(OUTER) if module_of(caller) == TASKS else None
         if outer is not None and not outer.done():
             self.watch(outer, self._rows.get(future, set()))
-        return outer
+        return None if outer is None or caller.f_locals.get("return_exceptions") else outer
 
     def _postpone_mark(self, future: asyncio.Future[Any], *outers: asyncio.Future[Any]) -> bool:
         if self._is_closed or not future.done() or not self._rows.get(future):

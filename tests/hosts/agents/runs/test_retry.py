@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import weakref
 from contextlib import suppress
 
 import pytest
@@ -265,6 +266,41 @@ async def test_a_failure_that_the_cleanup_inspected_stays(collects, is_gathered,
     effects = await retried(with_factory(factory, body), 2 if is_gathered else 1)
     assert "ship" in effects
     assert ("card" in effects) == is_gathered
+
+
+@pytest.mark.parametrize("wrap", [asyncio.gather, lambda work: asyncio.wait_for(work, 60)])
+async def test_one_retry_repeats_a_failure_that_ended_two_tasks(wrap):
+    async def notify():
+        await wrap(fails_once("mail", 2))
+
+    async def body(_):
+        mail = asyncio.create_task(notify())
+        try:
+            await ship_or_clean_up()
+            await mail
+        finally:
+            mail.cancel()
+
+    assert await retried(body) == ["ship", "mail"]
+
+
+async def test_a_collected_failure_does_not_retain_the_other_results():
+    results = weakref.WeakSet()
+
+    async def compute():
+        results.add(result := asyncio.Event())
+        return result
+
+    async def body(_):
+        for number in range(10):
+            await asyncio.gather(compute(), fails_once(f"mail {number}"), return_exceptions=True)
+        await quorate.receive("go")
+
+    EFFECTS.clear()
+    async with stage(1) as one:
+        await one.start(body, wait_s=1)
+        gc.collect()
+        assert (len(EFFECTS), len(results)) == (10, 0)
 
 
 async def test_all_failures_of_a_gather_that_the_cleanup_caught_stay():
