@@ -36,7 +36,7 @@ def start_task(
     task = loop.create_task(deferred(), name=name, context=context)
     has_returned = True
     # Python warns about a coroutine that never began, unless it is closed.
-    task.add_done_callback(lambda _: work.close(), context=Context())
+    task.add_done_callback(lambda _: _close(work), context=Context())
     return task
 
 
@@ -82,7 +82,10 @@ async def end_tasks(tasks: Iterable[asyncio.Task[Any]], within_s: float) -> int:
 
 def close_coroutine(task: asyncio.Task[Any]) -> None:
     """Close the task's coroutine, which `except CancelledError` cannot catch."""
-    coroutine: Any = task.get_coro()
+    _close(task.get_coro())
+
+
+def _close(coroutine: Any) -> None:
     for _ in range(GOODBYES):
         with suppress(BaseException):
             coroutine.close()

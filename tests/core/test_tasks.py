@@ -2,10 +2,11 @@
 
 import asyncio
 import inspect
+from contextlib import suppress
 
 import pytest
 
-from quorate.core.tasks import start_task
+from quorate.core.tasks import end_tasks, start_task
 
 pytestmark = pytest.mark.replay
 
@@ -53,5 +54,25 @@ def test_work_that_is_cancelled_at_once_is_closed_without_running(loop):
         task.cancel()
         await asyncio.wait([task])
         assert (ran, inspect.getcoroutinestate(work)) == ([], inspect.CORO_CLOSED)
+
+    loop.run_until_complete(main())
+
+
+def test_work_that_ignores_its_cancellation_is_closed(loop):
+    ended = []
+
+    async def ignore_everything(started):
+        started.set()
+        for _ in range(4):
+            with suppress(BaseException):
+                await loop.create_future()
+        ended.append(True)
+
+    async def main():
+        task = start_task(loop, ignore_everything(started := asyncio.Event()))
+        await started.wait()
+        assert await end_tasks([task], 0.01) == 1
+        await asyncio.wait([task])
+        assert ended
 
     loop.run_until_complete(main())

@@ -595,7 +595,10 @@ class Activation:
         if self.status in OVER:
             self._end(message, False, label_error(turn, self._cut_short(turn)))
         else:
-            self._end(message, False, as_agent_error(error))
+            failure = as_agent_error(error)
+            if turn.committing:
+                failure = OutcomeUnknown(f"agent {self.name!r} was interrupted during the commit")
+            self._end(message, False, failure)
             if self._pump is not None and self.brought_up.done():
                 self._pump.add_done_callback(self._work_on)
 

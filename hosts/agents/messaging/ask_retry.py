@@ -169,6 +169,7 @@ class AskRetries:
         work = self._repeat(call, options.get("retry") or ALWAYS, attempt, timeout_s)
         call.task = start_task(self._loop, work, name=f"{method} of {target}")
         self._calls.add(call)
+        call.task.add_done_callback(lambda _: self._calls.discard(call))
         return call
 
     def named(self, options: dict[str, Any]) -> dict[str, Any]:
@@ -194,8 +195,6 @@ class AskRetries:
             call.end(error)
         else:
             call.end(None, value)
-        finally:
-            self._calls.discard(call)
 
     def stop(self) -> None:
         """Stop retrying, and fail the pending calls. Safe to call twice."""

@@ -1,6 +1,7 @@
-"""A call whose agent is lost during the commit is never reported as not applied."""
+"""Calls that are interrupted: one that is committing is never reported as not applied."""
 
 import asyncio
+from itertools import product
 
 import pytest
 
@@ -20,8 +21,10 @@ class Counter(quorate.Agent):
         return await self.state.get("count", default=0)
 
 
-@pytest.mark.parametrize("has_successor", [False, True])
-@pytest.mark.parametrize("event", ["deadline", "cancellation"])
+@pytest.mark.parametrize(
+    ("event", "has_successor"),
+    [*product(["deadline", "cancellation"], [False, True]), ("cancelled task", False)],
+)
 async def test_the_outcome_is_unknown_before_the_turn_has_ended(monkeypatch, event, has_successor):
     commit, applied = Bindings.commit, asyncio.Event()
 
@@ -42,14 +45,28 @@ async def test_the_outcome_is_unknown_before_the_turn_has_ended(monkeypatch, eve
         parts = host.runtime.agents.parts
         activation = parts.activations.live["counter"]
         message = activation.turn.message
-        parts.activations.lose(activation)
+        if event == "cancelled task":
+            activation.tasks()[0].cancel()
+        else:
+            parts.activations.lose(activation)
         if has_successor:
             parts.activations.activation_for("counter", 0)
         if event == "deadline":
             parts.calls.on_late(message)
-        elif not message.ended:
+        elif event == "cancellation" and not message.ended:
             parts.calls.stop_turn(message, "it was cancelled")
 
         with pytest.raises(quorate.OutcomeUnknown):
             await call
         assert await counter.read() == 1
+
+
+async def test_a_retried_call_that_is_cancelled_at_once_is_forgotten():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        host.agents.register(Counter)
+        counter = await host.agents.start(Counter, "counter")
+        retries = host.runtime.agents.parts.calls._repeats
+        retries.ask("counter", "read", (), {}, {"retry": quorate.Retry(3)}).cancel()
+        await counter.read()
+        assert not retries._calls
