@@ -56,6 +56,8 @@ class Link(NamedTuple):
     delay_s: float = 0.0
     generation: int = 0
     """`RunRow.generation` of the parent."""
+    moved_to: str = ""
+    """The position of the call that took the link over after `retry()`, if it is another one."""
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""

@@ -79,6 +79,8 @@ class Child(NamedTuple):
     delay_s: float = 0.0
     key: str = ""
     key_limit_runs: int = 0
+    moved_to: str = ""
+    """See `Link.moved_to`."""
 
 
 class Children:
@@ -199,7 +201,7 @@ class Children:
 
     def resume(self, name: str, link: Link, call: Child) -> None:
         """Retry a child if it has failed, although the step that started it is not repeated."""
-        link = link._replace(retries=self.journal.run.retries)
+        link = link._replace(retries=self.journal.run.retries, moved_to=call.moved_to)
         self._enqueue(name, partial(self._try_start, name, link, call))
 
     async def resume_started(self) -> None:

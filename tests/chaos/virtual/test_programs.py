@@ -62,7 +62,7 @@ def test_every_program_holds(first, monkeypatch):
         assert counts[name], f"the batches have no {name}"
 
 
-@pytest.mark.parametrize("seed", [81072, 83542, 84181, 85387, 151069])
+@pytest.mark.parametrize("seed", [2737, 81072, 83542, 84181, 85387, 151069])
 def test_a_program_that_once_failed_holds(seed):
     verdicts = run_batch(seed // simulation.BATCH, Options())
     assert [verdict.report for verdict in verdicts if verdict.violations] == []

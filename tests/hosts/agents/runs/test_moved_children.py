@@ -1,0 +1,84 @@
+"""After `retry()`, a call finds its child even if another task makes it."""
+
+import asyncio
+
+import pytest
+
+import quorate
+from quorate.hosts.agents.runs.call_scopes import BodyScope
+from tests.hosts.agents.runs.children_support import (
+    EVENTS,
+    FAILING,
+    awaited,
+    by_name,
+    children_of,
+    ended,
+    family,
+    note,
+    replay,
+    started,
+)
+from tests.hosts.agents.runs.hosts import pause
+
+pytestmark = pytest.mark.replay
+
+
+async def nothing(_):
+    pass
+
+
+async def retry_with(plans, call):
+    """Each attempt gives two tasks other work. The child "b" fails in all but the last one."""
+    remaining = iter(plans)
+
+    async def next_plan():
+        return next(remaining)
+
+    async def body(agent, worker):
+        async def work(labels):
+            return "".join([await call(agent, worker, label) for label in labels])
+
+        plan = await quorate.step("plan", next_plan, undo=nothing)
+        results = await asyncio.gather(*map(work, plan), return_exceptions=True)
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
+        await quorate.receive("go")
+        await quorate.step("end", note, "end")
+        return results
+
+    FAILING["b"] = len(plans) - 1
+    async with family(body) as (_, host, run):
+        for _ in plans[1:]:
+            assert await ended(run) == "failed"
+            await run.retry()
+        await replay(host)
+        await pause(1)
+        assert run.status != "suspended"
+        await run.send("go", 1)
+        assert await run == plans[-1]
+        labels = "".join(plans[-1])
+        assert sorted(EVENTS) == sorted(["end", *labels, *(f"begin {one}" for one in labels)])
+        assert len(children_of(host)) == len(labels)
+
+
+@pytest.mark.parametrize("call", [awaited, by_name, started])
+@pytest.mark.parametrize(
+    "plans",
+    [
+        [["ab", ""], ["", "ab"]],
+        [["a", "b"], ["b", "a"]],
+        [["", "ab"], ["ba", "cd"]],
+        [["aab", ""], ["a", "aab"]],
+        [["ab", ""], ["", "ab"], ["ab", "c"]],
+    ],
+    ids=str,
+)
+async def test_each_child_runs_once(plans, call):
+    await retry_with(plans, call)
+
+
+async def test_matching_by_position_alone_is_noticed(monkeypatch):
+    monkeypatch.setattr(BodyScope, "_name_after_retry", lambda _, position, content: position)
+    with pytest.raises(AssertionError):
+        await retry_with([["ab", ""], ["", "ab"]], awaited)
