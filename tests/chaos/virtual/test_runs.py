@@ -34,8 +34,16 @@ KNOWN = {
 SEEDS_MAX = 60
 
 
+def report_of(seed):
+    """Run a seed, and again for longer if its faults left no time for the calls."""
+    report = Run(draw(seed, ("runs",)), [RunsSubject]).run()
+    if len(report.findings) == 1 and "too few for a verdict" in report.findings[0]:
+        return Run(draw(seed, ("runs",), seconds=15.0), [RunsSubject]).run()
+    return report
+
+
 def test_every_seed_holds() -> None:
-    reports = [Run(draw(seed, ("runs",)), [RunsSubject]).run() for seed in range(SEEDS)]
+    reports = [report_of(seed) for seed in range(SEEDS)]
     wrong = {report.seed: report.findings[:2] for report in reports if report.verdict != "held"}
     assert wrong == {}
     assert sum(report.counts["steps"] for report in reports) > 100 * len(reports)
