@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.consistency.events import snapshot_policy
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
-from quorate.consistency.events.port import LogStorage
+from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.reader import EventReadOptions, LogReader
 from quorate.consistency.events.snapshot_policy import (
     FoldFunction,
@@ -25,8 +25,10 @@ from quorate.core.errors import QuorateError, Unreadable
 class FoldRunner:
     """The rebuilds of one log on one host."""
 
-    def __init__(self, port: LogStorage, keys: Keys, reading: LogReader, every_events: int) -> None:
-        self._port = port
+    def __init__(
+        self, storage: LogStorage, keys: Keys, reading: LogReader, every_events: int
+    ) -> None:
+        self._storage = storage
         self._keys = keys
         self._reading = reading
         self._every = every_events
@@ -76,7 +78,7 @@ class FoldRunner:
         A later version of this host may be able to read the event.
         """
         self.counts["unreadable"] += 1
-        self._port.on_problem(
+        self._storage.on_problem(
             f"log {event.log!r}: event {event.number} of strand {event.strand!r} is unreadable "
             f"and was skipped in a rebuild: {event.value}"
         )
@@ -91,7 +93,7 @@ class FoldRunner:
         rows: list[Any] = []
         for slot in range(snapshot_policy.SLOTS):
             key = self._keys.snapshot(fold_id, slot)
-            rows.append(await self._port.fetch(key, "local", None, how.timeout))
+            rows.append(await self._storage.fetch(key, "local", None, how.timeout))
         return [snapshot_policy.from_row(row) for row in rows]
 
     async def _best(
@@ -119,5 +121,7 @@ class FoldRunner:
             kept[slot] = one
             key = self._keys.snapshot(fold_id, slot)
             with suppress(QuorateError):  # without the snapshot, the next rebuild only takes longer
-                await self._port.put(key, snapshot_policy.to_row(one), {"consistency": "eventual"})
+                await self._storage.put(
+                    key, snapshot_policy.to_row(one), {"consistency": "eventual"}
+                )
                 self.counts["snapshots_made"] += 1

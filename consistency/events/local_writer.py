@@ -13,7 +13,7 @@ import asyncio
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
-from quorate.consistency.events.port import EventReceipt, LogStorage
+from quorate.consistency.events.log_storage import EventReceipt, LogStorage
 from quorate.consistency.events.reader import INDEXED, EventIdIndex
 from quorate.core.errors import QuorateError
 
@@ -31,9 +31,9 @@ class Written(NamedTuple):
 class LocalEventWriter:
     """This host's strand of one log."""
 
-    def __init__(self, port: LogStorage, keys: Keys, copies: EventIdIndex) -> None:
+    def __init__(self, storage: LogStorage, keys: Keys, copies: EventIdIndex) -> None:
         self._copies = copies
-        self._port = port
+        self._storage = storage
         self._keys = keys
         self.name = ""
         self._next = 1
@@ -42,12 +42,12 @@ class LocalEventWriter:
         self._folders_lost = 0
         self._turn = asyncio.Lock()
 
-    async def append(self, event: Event, options: dict[str, Any], port: LogStorage) -> Written:
+    async def append(self, event: Event, options: dict[str, Any], storage: LogStorage) -> Written:
         """Assign the event its strand, number and stamp, and write it.
 
-        `options` are store update options. `port` is the store with the caller's defaults.
+        `options` are store update options. `storage` is the store with the caller's defaults.
         """
-        quick = port.is_plain() and self._is_quick(event, options)
+        quick = storage.is_plain() and self._is_quick(event, options)
         if self.name and not self._turn.locked() and quick:
             return await self._append_now(event, options)
         async with self._turn:
@@ -59,9 +59,9 @@ class LocalEventWriter:
                     event.event_id, options.get("session"), options.get("timeout")
                 )
                 if found is not None:
-                    self._port.saw(found, options.get("session"))
+                    self._storage.saw(found, options.get("session"))
                     return Written(found, EventReceipt(True, (found.host,), None), True)
-            return await self._append_slowly(event, options, port)
+            return await self._append_slowly(event, options, storage)
 
     def _is_quick(self, event: Event, options: dict[str, Any]) -> bool:
         return (
@@ -69,26 +69,26 @@ class LocalEventWriter:
             and self._doubtful is None
             and options.keys() <= QUICK_OPTIONS
             and options.get("session") is None
-            and self._port.is_whole()
+            and self._storage.is_whole()
         )
 
     async def _append_now(self, event: Event, options: dict[str, Any]) -> Written:
         """Append without the lock. There is no `await` between taking the number and using it."""
         made = self._numbered(event)
         key = self._keys.event(made.strand, made.number)
-        waiting = self._port.put_now(key, to_row(made), None, options.get("timeout"))
+        waiting = self._storage.put_now(key, to_row(made), None, options.get("timeout"))
         self._used(made)
         return Written(made, await waiting, False)
 
     async def _append_slowly(
-        self, event: Event, options: dict[str, Any], port: LogStorage
+        self, event: Event, options: dict[str, Any], storage: LogStorage
     ) -> Written:
         made = self._numbered(event)
         if made.event_id is not None:
-            await self._index(made, made.event_id, options, port)
+            await self._index(made, made.event_id, options, storage)
         key = self._keys.event(made.strand, made.number)
         try:
-            kept = await port.put(key, to_row(made), options)
+            kept = await storage.put(key, to_row(made), options)
         except QuorateError as error:
             if error.outcome != "not_applied":
                 self._doubt(made, options)
@@ -100,12 +100,12 @@ class LocalEventWriter:
         return Written(made, kept, False)
 
     async def _index(
-        self, event: Event, event_id: str, options: dict[str, Any], port: LogStorage
+        self, event: Event, event_id: str, options: dict[str, Any], storage: LogStorage
     ) -> None:
         """Write the entries that `EventIdIndex` reads, together, to share one disk sync."""
         outcomes = await asyncio.gather(
-            port.add(self._keys.copies(event_id), f"{event.strand}/{event.number}", options),
-            port.put(self._keys.event_id(event_id), list(event.position), options),
+            storage.add(self._keys.copies(event_id), f"{event.strand}/{event.number}", options),
+            storage.put(self._keys.event_id(event_id), list(event.position), options),
             return_exceptions=True,
         )
         for outcome in outcomes:
@@ -120,12 +120,14 @@ class LocalEventWriter:
         """Rewrite the last event if its outcome was unknown."""
         if self._doubtful is not None:
             made, options = self._doubtful
-            await self._port.put(self._keys.event(made.strand, made.number), to_row(made), options)
+            await self._storage.put(
+                self._keys.event(made.strand, made.number), to_row(made), options
+            )
             self._doubtful = None
             self._used(made)
 
     def _numbered(self, event: Event) -> Event:
-        stamp = self._port.stamp(self._last_stamp)
+        stamp = self._storage.stamp(self._last_stamp)
         return event._replace(strand=self.name, number=self._next, stamp=stamp)
 
     def _used(self, made: Event) -> None:
@@ -135,39 +137,44 @@ class LocalEventWriter:
 
     def _may_have_gap(self) -> bool:
         """Whether a lost disk may have held the only copy of an event, which hides later ones."""
-        return self._folders_lost != self._port.group.folders_lost and not self._port.is_whole()
+        return (
+            self._folders_lost != self._storage.group.folders_lost and not self._storage.is_whole()
+        )
 
     async def _open(self, timeout: float | None) -> None:
         """Find this host's strand, or begin one."""
-        port = self._port
-        await port.wait_for_actor(timeout)
+        storage = self._storage
+        await storage.wait_for_actor(timeout)
         # A recovered host owns every key, but may have only a share of its earlier strands.
-        mine = f"{port.actor ^ port.group.machine.first_revision:x}.{INDEXED}"
-        folders_lost = port.group.folders_lost
+        mine = f"{storage.actor ^ storage.group.machine.first_revision:x}.{INDEXED}"
+        folders_lost = storage.group.folders_lost
         known = [
-            s for s in await port.elements(self._keys.strands, None, None) if s.startswith(mine)
+            s for s in await storage.elements(self._keys.strands, None, None) if s.startswith(mine)
         ]
-        if known and port.is_whole():
+        if known and storage.is_whole():
             name = max(known, key=lambda strand: int(strand.removeprefix(mine), 16))
             self._go_on(name)
             return
-        name = f"{mine}{port.stamp(0):x}"
-        await port.add(self._keys.strands, name, {"consistency": "crdt"})
+        name = f"{mine}{storage.stamp(0):x}"
+        await storage.add(self._keys.strands, name, {"consistency": "crdt"})
         self.name, self._next, self._folders_lost = name, 1, folders_lost
 
     def _go_on(self, name: str) -> None:
         """Find the end of a complete local strand by exponential and binary search."""
         low, high = 0, 1
-        while self._port.peek(self._keys.event(name, high)) is not None:
+        while self._storage.peek(self._keys.event(name, high)) is not None:
             low, high = high, high * 2
         while high - low > 1:
             middle = (low + high) // 2
-            if self._port.peek(self._keys.event(name, middle)) is not None:
+            if self._storage.peek(self._keys.event(name, middle)) is not None:
                 low = middle
             else:
                 high = middle
         last = from_row(
-            self._keys.log, name, low, self._port.peek(self._keys.event(name, low)) if low else None
+            self._keys.log,
+            name,
+            low,
+            self._storage.peek(self._keys.event(name, low)) if low else None,
         )
         self.name, self._next = name, low + 1
         self._last_stamp = 0 if last is None else last.stamp

@@ -10,8 +10,8 @@ from quorate.consistency.events import event as named
 from quorate.consistency.events.event import STRONG, Event, Keys, Version
 from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.local_writer import LocalEventWriter
+from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.notifier import Notifier
-from quorate.consistency.events.port import LogStorage
 from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
@@ -70,11 +70,11 @@ class AppendReceipt(NamedTuple):
 class LogParts:
     """The writers of one log on one host. There must be only one instance per log and host."""
 
-    def __init__(self, port: LogStorage, name: str) -> None:
+    def __init__(self, storage: LogStorage, name: str) -> None:
         self.keys = Keys(named.check_log_name(name))
-        self.strong = StrongStrand(port, self.keys)
-        self.copies = EventIdIndex(port, self.keys, self.strong)
-        self.own = LocalEventWriter(port, self.keys, self.copies)
+        self.strong = StrongStrand(storage, self.keys)
+        self.copies = EventIdIndex(storage, self.keys, self.strong)
+        self.own = LocalEventWriter(storage, self.keys, self.copies)
         self.seen: Version = {}
         """The version of the log that callers on this host have seen."""
 
@@ -107,7 +107,7 @@ class EventLog:
         if snapshot_every < 1:
             raise UsageError(f"snapshot_every must be at least 1, not {snapshot_every!r}")
         self.name = named.check_log_name(name)
-        self._port = port
+        self._storage = port
         self._level = "eventual" if consistency == "crdt" else consistency
         self._parts = parts = parts or LogParts(port, name)
         self._keys, self._strong, self._own = parts.keys, parts.strong, parts.own
@@ -157,7 +157,7 @@ class EventLog:
                 have been applied.
         """
         if request_id is not None or retry is not None:
-            once = self._port.group.once
+            once = self._storage.group.once
             name = once.name(request_id if event_id is None else event_id, retry)
 
             def attempt(left_s: float) -> Awaitable[AppendReceipt]:
@@ -177,7 +177,7 @@ class EventLog:
         if level not in ("strong", "session", "eventual"):
             raise UsageError(f"consistency is strong, session or eventual, not {level!r}")
         made = Event(
-            *(self.name, STRONG, 0, 0, self._port.host, self._port.actor, event),
+            *(self.name, STRONG, 0, 0, self._storage.host, self._storage.actor, event),
             named.check_text("correlation_id", correlation_id) or tracing.checked_id() or None,
             named.check_text("by", by),
             named.check_text("event_id", event_id),
@@ -192,7 +192,7 @@ class EventLog:
             )
         codec.encode_value(event)  # fail before a number is assigned
         given = {**options, "consistency": level, "timeout": timeout}
-        done = await self._own.append(made, given, self._port)
+        done = await self._own.append(made, given, self._storage)
         self._note(done.event, done.repeated)
         kept = done.kept
         return AppendReceipt(
@@ -209,7 +209,7 @@ class EventLog:
             raise UsageError(f"expected_version is an int of 0 or more, not {expected!r}")
         session, first = check_session(options.get("session"), f"log {self.name!r}"), None
         if made.event_id is not None:
-            group = self._port.group
+            group = self._storage.group
             seconds, started = group.seconds(timeout), group.clock.monotonic()
             first = await self._parts.copies.find(made.event_id, session, seconds * LOOKUP_RATIO)
             timeout = max(0.0, started + seconds - group.clock.monotonic())
@@ -217,7 +217,7 @@ class EventLog:
         done = await self._strong.append(first or made, expected, timeout)
         repeated = done.repeated or first is not None
         self._note(done.event, repeated)
-        self._port.saw(done.event, session)
+        self._storage.saw(done.event, session)
         return AppendReceipt(done.event, "strong", done.term, done.index, True, (), repeated, None)
 
     def _note(self, event: Event, repeated: bool) -> None:
@@ -353,7 +353,7 @@ class EventLog:
             await self._reading.strands(how)
             seen = await self._reading.before_stamp(1 << 63, how)
         shown = RecentIds()
-        with Notifier(self._port, self._keys.prefix) as notification:
+        with Notifier(self._storage, self._keys.prefix) as notification:
             while True:
                 notification.clear()
                 length = self._strong.length()
@@ -444,7 +444,7 @@ class EventLog:
 
     async def _wait(self, notification: Notifier, length: int) -> None:
         """Wait until the log may have new events. `length` is the last known strong version."""
-        group = self._port.group
+        group = self._storage.group
         while not notification.is_set() and self._strong.length() == length:
             if group.broken is not None:
                 raise group.broken

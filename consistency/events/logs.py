@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 from quorate.consistency.events.event import check_log_name
 from quorate.consistency.events.log import SNAPSHOT_EVERY_EVENTS, EventLog, LogParts
-from quorate.consistency.events.port import LogStorage
+from quorate.consistency.events.log_storage import LogStorage
 
 LOGS_KEPT = 10_000
 
@@ -26,21 +26,21 @@ class Logs:
     def open(
         self,
         name: str,
-        port: LogStorage,
+        storage: LogStorage,
         *,
         consistency: str,
         snapshot_every: int = SNAPSHOT_EVERY_EVENTS,
     ) -> EventLog:
-        """Open a log. `port` is the store with the caller's defaults. Raises `UsageError`."""
+        """Open a log. `storage` is the store with the caller's defaults. Raises `UsageError`."""
         parts = self._used.get(check_log_name(name))
         if parts is None:
-            parts = self._used[name] = LogParts(port, name)
+            parts = self._used[name] = LogParts(storage, name)
         self._kept[name] = parts
         self._kept.move_to_end(name)
         if len(self._kept) > LOGS_KEPT:
             self._kept.popitem(last=False)
         return EventLog(
-            port, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
+            storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )
 
     def statistics(self) -> dict[str, object]:

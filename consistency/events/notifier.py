@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.events.port import LogStorage
+from quorate.consistency.events.log_storage import LogStorage
 from quorate.core.tasks import cancel_and_wait
 
 POLL_S = 0.25
@@ -21,14 +21,14 @@ RECHECK_S = 5.0
 class Notifier:
     """Signals changes under one prefix in this host's replica."""
 
-    def __init__(self, port: LogStorage, prefix: str) -> None:
-        self._port = port
+    def __init__(self, storage: LogStorage, prefix: str) -> None:
+        self._storage = storage
         self._prefix = prefix
         self._event = asyncio.Event()
         self._cancel: Callable[[], None] | None = None
 
     def __enter__(self) -> Notifier:
-        self._cancel = self._port.on_change(self._prefix, self._on_change)
+        self._cancel = self._storage.on_change(self._prefix, self._on_change)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -46,7 +46,7 @@ class Notifier:
 
     async def wait(self, other: Callable[[], Awaitable[None]]) -> None:
         """Wait for a change, for `other()`, or for the polling interval."""
-        timeout_s = RECHECK_S if self._port.is_whole() else POLL_S
+        timeout_s = RECHECK_S if self._storage.is_whole() else POLL_S
         both: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(self._event.wait()),
             asyncio.ensure_future(other()),

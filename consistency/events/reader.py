@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_row
-from quorate.consistency.events.port import LogStorage
+from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.snapshot_policy import Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.core.errors import Unavailable
@@ -61,8 +61,8 @@ class EventIdIndex:
     A grow-only set lists the positions of all copies outside the strong strand. A register names
     one of them, and is all that hosts of earlier releases read and write."""
 
-    def __init__(self, port: LogStorage, keys: Keys, strong: StrongStrand) -> None:
-        self._port = port
+    def __init__(self, storage: LogStorage, keys: Keys, strong: StrongStrand) -> None:
+        self._storage = storage
         self._keys = keys
         self._strong = strong
 
@@ -100,13 +100,13 @@ class EventIdIndex:
         self, event_id: str, session: Any, timeout: float | None
     ) -> list[Position]:
         found: set[Position] = set()
-        for row in await self._port.siblings(self._keys.event_id(event_id), session, timeout):
+        for row in await self._storage.siblings(self._keys.event_id(event_id), session, timeout):
             match row:
                 case [str(strand), int(number)]:
                     found.add((strand, number))
                 case _:
                     pass
-        for text in await self._port.elements(self._keys.copies(event_id), session, timeout):
+        for text in await self._storage.elements(self._keys.copies(event_id), session, timeout):
             strand, _, digits = text.rpartition("/")
             found.add((strand, int(digits)))
         return sorted(found)
@@ -116,7 +116,7 @@ class EventIdIndex:
     ) -> Event | None:
         """An append that failed leaves an index entry whose position another event takes."""
         level = "local" if session is None else "session"
-        row = await self._port.fetch(self._keys.event(*position), level, session, timeout)
+        row = await self._storage.fetch(self._keys.event(*position), level, session, timeout)
         event = from_row(self._keys.log, *position, row)
         return event if event is not None and event.event_id == event_id else None
 
@@ -143,29 +143,29 @@ class EventReadOptions(NamedTuple):
 class LogReader:
     """Reads one log on one host."""
 
-    def __init__(self, port: LogStorage, keys: Keys, strong: StrongStrand) -> None:
-        self._port = port
+    def __init__(self, storage: LogStorage, keys: Keys, strong: StrongStrand) -> None:
+        self._storage = storage
         self._keys = keys
         self._strong = strong
-        self._copies = EventIdIndex(port, keys, strong)
+        self._copies = EventIdIndex(storage, keys, strong)
 
     async def strands(self, how: EventReadOptions) -> list[str]:
         """Wait for the read level, and return the names of the strands."""
         if how.strong:
-            await self._port.group.read_point("linearizable", how.timeout)
+            await self._storage.group.read_point("linearizable", how.timeout)
             return [STRONG]
-        await self._port.cover(how.level, how.session, how.timeout)
-        return [STRONG, *sorted(await self._port.elements(self._keys.strands, None, None))]
+        await self._storage.cover(how.level, how.session, how.timeout)
+        return [STRONG, *sorted(await self._storage.elements(self._keys.strands, None, None))]
 
     async def get(self, strand: str, number: int, how: EventReadOptions) -> Event | None:
         """Return an event, or None if it is not available yet."""
         if strand == STRONG:
             return self._strong.get(number)
         key = self._keys.event(strand, number)
-        if self._port.is_whole():
-            row = self._port.peek(key)
+        if self._storage.is_whole():
+            row = self._storage.peek(key)
         else:
-            row = await self._port.fetch(key, how.level, how.session, how.timeout)
+            row = await self._storage.fetch(key, how.level, how.session, how.timeout)
         return from_row(self._keys.log, strand, number, row)
 
     async def walk(

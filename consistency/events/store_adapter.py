@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.consistency.events.event import STRONG, Event, decoded
-from quorate.consistency.events.port import EventReceipt
+from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace

@@ -21,7 +21,7 @@ from quorate.consistency.events.event import (
     from_row,
     to_row,
 )
-from quorate.consistency.events.port import LogStorage
+from quorate.consistency.events.log_storage import LogStorage
 from quorate.core import codec
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded, QuorateError, Stopped, Timeout
@@ -70,17 +70,17 @@ class _Head(NamedTuple):
 class StrongStrand:
     """The strong strand of one log, as one host appends to it and reads it."""
 
-    def __init__(self, port: LogStorage, keys: Keys) -> None:
-        self._port = port
+    def __init__(self, storage: LogStorage, keys: Keys) -> None:
+        self._storage = storage
         self._keys = keys
-        self._ns = f"e:{port.store}"
+        self._ns = f"e:{storage.store}"
         self._queue: deque[_PendingAppend] = deque()
         self._runner: asyncio.Task[None] | None = None
         self.batches = 0
 
     @property
     def _group(self) -> Group:
-        return self._port.group
+        return self._storage.group
 
     # --- reading ---------------------------------------------------------------------------------
 
@@ -209,7 +209,7 @@ class StrongStrand:
         then: list[commands.Command] = []
         compares = [commands.compare(self._keys.head, "mod", "=", head.revision, self._ns)]
         for one in batch:
-            stamp, number = self._port.stamp(max(stamp, one.event.stamp)), number + 1
+            stamp, number = self._storage.stamp(max(stamp, one.event.stamp)), number + 1
             event = one.event._replace(strand=STRONG, stamp=stamp, number=number)
             key = self._keys.event(STRONG, number)
             events.append(event)

@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from quorate.consistency.cache.host_local_map import LocalLayer
 from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
+from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.logs import Logs
-from quorate.consistency.events.port import LogStorage
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
@@ -47,14 +47,14 @@ LOCALLY: ReadOptions = {"level": "local"}
 class StoreComponents:
     """The implementation of one store on one host, shared by all its `Store` objects.
 
-    `log_port(store, core, plain)` creates the adapter through which event logs use the store.
+    `log_storage(store, core, plain)` creates the adapter through which event logs use the store.
     """
 
     core: Keyspace
     writes: Writes
     reads: Reads
     listing: Listing
-    log_port: Callable[[Store, Keyspace, bool], LogStorage]
+    log_storage: Callable[[Store, Keyspace, bool], LogStorage]
 
     def __post_init__(self) -> None:
         self.direct = DirectWrites(self.core)
@@ -517,9 +517,11 @@ class Store(TypedKeys, Generic[V]):
         Returns:
             The event log.
         """
-        port = self._parts.log_port(self, self._core, self._plain)
+        storage = self._parts.log_storage(self, self._core, self._plain)
         level = consistency or self._level
-        return self._parts.logs.open(name, port, consistency=level, snapshot_every=snapshot_every)
+        return self._parts.logs.open(
+            name, storage, consistency=level, snapshot_every=snapshot_every
+        )
 
     # --- internals --------------------------------------------------------------------------------
 

@@ -23,7 +23,7 @@ from quorate.consistency.events.event import (
 )
 from quorate.consistency.events.local_writer import Written
 from quorate.consistency.events.log import EventLog, LogParts
-from quorate.consistency.events.port import EventReceipt
+from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.events.reader import EventIdIndex
 from quorate.consistency.events.store_adapter import BaseLogStorage
 from quorate.consistency.events.strong import NewEvent
@@ -179,11 +179,11 @@ class ActivationStrand:
     """
 
     def __init__(
-        self, progress: Progress, port: AgentLogStorage, keys: AgentKeys, copies: EventIdIndex
+        self, progress: Progress, storage: AgentLogStorage, keys: AgentKeys, copies: EventIdIndex
     ) -> None:
         self._copies = copies
         self._progress = progress
-        self._port = port
+        self._storage = storage
         self._keys = keys
         self.name = base36(progress.holder.epoch)
         if not progress.is_home:
@@ -193,9 +193,9 @@ class ActivationStrand:
         self._last_stamp = 0
         self._is_announced = False
 
-    async def append(self, event: Event, options: dict[str, Any], port: Any) -> Written:
+    async def append(self, event: Event, options: dict[str, Any], storage: Any) -> Written:
         """Append an event in the current turn, assigning its strand, number and stamp."""
-        buffer = self._port.turns.writing(self._keys.log)
+        buffer = self._storage.turns.writing(self._keys.log)
         wanted = parse_write(
             {name: value for name, value in options.items() if value is not None},
             "eventual",
@@ -209,7 +209,7 @@ class ActivationStrand:
         if not self._is_announced:
             await self._tell(options.get("timeout"))
         number = self._next()
-        self._last_stamp = self._port.stamp(self._last_stamp)
+        self._last_stamp = self._storage.stamp(self._last_stamp)
         made = event._replace(strand=self.name, number=number, stamp=self._last_stamp)
         if made.event_id is not None:
             place = codec.encode_value([made.strand, made.number])
@@ -217,19 +217,19 @@ class ActivationStrand:
         key = self._keys.event(made.strand, number)
         receipt = buffer.put(key, codec.encode_value(to_row(made)), wanted)
         return Written(
-            made, EventReceipt(wanted.durable, (port.host,), lambda: receipt.token), False
+            made, EventReceipt(wanted.durable, (storage.host,), lambda: receipt.token), False
         )
 
     async def _tell(self, timeout: float | None) -> None:
         """Register the strand with the log in this turn, unless an earlier turn has done so."""
-        strands = await self._port.elements(self._keys.strands, None, timeout)
+        strands = await self._storage.elements(self._keys.strands, None, timeout)
         if self.name not in strands:
-            await self._port.add(self._keys.strands, self.name, {"timeout": timeout})
-        elif self._port.turns.mine() is None or not self._is_new():
+            await self._storage.add(self._keys.strands, self.name, {"timeout": timeout})
+        elif self._storage.turns.mine() is None or not self._is_new():
             self._is_announced = True
 
     def _is_new(self) -> bool:
-        buffer = self._port.turns.mine()
+        buffer = self._storage.turns.mine()
         return buffer is not None and self._keys.strands in buffer.drafts
 
     def _next(self) -> int:
@@ -247,7 +247,7 @@ class ActivationStrand:
                 middle = (low + high) // 2
                 low, high = (middle, high) if self._has(middle) else (low, middle)
             at = low
-        buffer = self._port.turns.mine()
+        buffer = self._storage.turns.mine()
         mine = {} if buffer is None else buffer.puts
         self._end = at
         while self._keys.event(self.name, at + 1) in mine:
@@ -263,14 +263,14 @@ class ActivationStrand:
 class StrongRecords:
     """The strong strand. Its events are strong records that the turn's fenced commit writes."""
 
-    def __init__(self, progress: Progress, port: AgentLogStorage, keys: AgentKeys) -> None:
+    def __init__(self, progress: Progress, storage: AgentLogStorage, keys: AgentKeys) -> None:
         self._progress = progress
-        self._port = port
+        self._storage = storage
         self._keys = keys
         self.batches = 0
 
     def _value(self, key: str) -> Any:
-        buffer = self._port.turns.mine()
+        buffer = self._storage.turns.mine()
         if buffer is not None and key in buffer.strong:
             value = buffer.strong[key]
         else:
@@ -300,8 +300,8 @@ class StrongRecords:
 
         Raises `VersionConflict`.
         """
-        buffer = self._port.turns.writing(self._keys.log)
-        await self._port.cover("local", None, timeout)
+        buffer = self._storage.turns.writing(self._keys.log)
+        await self._storage.cover("local", None, timeout)
         found = None if event.event_id is None else self.find(event.event_id)
         if found is not None:
             return NewEvent(found, 0, 0, True)
@@ -310,7 +310,7 @@ class StrongRecords:
             text = f"log {self._keys.log!r} is at version {number}, not {expected}"
             raise VersionConflict(text, number)
         made = event._replace(
-            strand=STRONG, number=number + 1, stamp=self._port.stamp(max(stamp, event.stamp))
+            strand=STRONG, number=number + 1, stamp=self._storage.stamp(max(stamp, event.stamp))
         )
         strong = WriteSpec("strong")
         key = self._keys.event(STRONG, made.number)
@@ -354,15 +354,15 @@ class AgentLogs:
             if len(self._parts) >= LOGS_MAX:
                 raise LimitExceeded(f"{LOGS_MAX} logs of this agent are open already")
             progress = self._progress
-            port = AgentLogStorage(progress, self._settling, self._reads, self._turns)
+            storage = AgentLogStorage(progress, self._settling, self._reads, self._turns)
             keys = AgentKeys(name, progress.keys.prefix)
-            parts = LogParts(port, name)
+            parts = LogParts(storage, name)
             parts.keys = keys
-            parts.strong = cast(Any, StrongRecords(progress, port, keys))
-            parts.copies = EventIdIndex(port, keys, parts.strong)
-            parts.own = cast(Any, ActivationStrand(progress, port, keys, parts.copies))
-            found = self._parts[name] = (parts, port)
-        parts, port = found
+            parts.strong = cast(Any, StrongRecords(progress, storage, keys))
+            parts.copies = EventIdIndex(storage, keys, parts.strong)
+            parts.own = cast(Any, ActivationStrand(progress, storage, keys, parts.copies))
+            found = self._parts[name] = (parts, storage)
+        parts, storage = found
         return EventLog(
-            port, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
+            storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )

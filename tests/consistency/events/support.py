@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.consistency.events.event import Event
 from quorate.consistency.events.log import EventLog
-from quorate.consistency.events.port import EventReceipt
+from quorate.consistency.events.log_storage import EventReceipt
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.group import Group
 from tests.core.group.fake_group import MiniGroup, MiniHost
