@@ -77,8 +77,10 @@ class Membership(ActiveFault):
         self._removal: asyncio.Task[None] | None = None
 
     async def act(self, scene: FaultContext) -> None:
-        cluster = scene.cluster
-        self._out = scene.any_host()
+        cluster, host = scene.cluster, scene.any_host()
+        if scene.replacing.get(self) != host and host in scene.replacing.values():
+            return
+        self._out = scene.replacing[self] = host
         self._removed = False
         # The host goes on leaving if this round is cancelled, so `end` needs the outcome.
         self._removal = asyncio.ensure_future(self._remove(scene, self._out))
@@ -121,8 +123,7 @@ class Membership(ActiveFault):
     async def _bring_back(self, scene: FaultContext) -> None:
         """Erase, start and re-add the removed host."""
         cluster, host = scene.cluster, self._out
-        # A concurrent membership fault may have added the host again.
-        if self._removed and not await self._is_member(scene, host):
+        if self._removed:
             await cluster.wipe(host)
         self._removed = False
         await cluster.start_host(host)
@@ -152,6 +153,7 @@ class Membership(ActiveFault):
                     await scene.cluster.kill(self._out)
                     await scene.sleep(SETTLE_S)
                 await self._bring_back(scene)
+            scene.replacing.pop(self, None)
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         await self._wait_for_removal()

@@ -57,6 +57,8 @@ class FaultContext:
     """Hosts with an active fault. Others are preferred, because two faults on one host mask each
     other.
     """
+    replacing: dict[Fault, str] = field(default_factory=dict["Fault", str])
+    """The host that each active membership fault chose last, which the others must leave alone."""
 
     async def inject_fault(self, host: str, which: str, **fields: Any) -> dict[str, Any]:
         """Inject an in-process fault. Raises `LabError` if the host refuses or does not respond."""

@@ -167,5 +167,27 @@ def test_a_host_that_is_still_leaving_when_the_fault_ends_is_added_again() -> No
     assert cluster.as_new
 
 
+@pytest.mark.parametrize("seed", range(10))
+def test_two_membership_faults_never_replace_the_same_host_at_once(seed) -> None:
+    cluster = SlowToLeave("abcde")
+
+    async def scenario():
+        scene = scene_of(cluster, seed)
+        faults = [fault_of("membership")() for _ in range(2)]
+        for fault in faults:
+            await fault.begin(scene)
+        await scene.sleep(30)
+        for fault in faults:
+            await fault.end(scene)
+
+    run_virtual(scenario())
+    steps = [line.split()[:2] for line in cluster.diary if line.startswith(("leave", "wipe"))]
+    assert steps
+    for host in cluster.hosts:
+        actions = [action for action, target in steps if target == host]
+        assert actions == ["leave", "wipe"] * (len(actions) // 2)
+    assert cluster.as_new
+
+
 def test_a_slow_departure_counts_as_the_effect_of_its_fault() -> None:
     assert lived("membership", SlowToLeave(), 0, hold_s=1).ok
