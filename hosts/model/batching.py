@@ -70,7 +70,7 @@ class Batcher(Generic[K, T, R]):
         a deadline, whichever `write` expects.
         """
         future, limits = self._loop.create_future(), self._limits
-        batch = before = self._open.get(key)
+        batch = self._open.get(key)
         if (
             batch is None
             or len(batch.calls) == limits.items_max
@@ -79,12 +79,11 @@ class Batcher(Generic[K, T, R]):
             or abs(limit_s - batch.first_limit_s) > limits.spread_max_s
         ):
             batch = self._open[key] = _Batch(limit_s, options)
+            self._tasks.spawn(self._run(key, batch))
         elif limit_s > batch.limit_s:
             batch.limit_s = limit_s
         batch.calls[future] = item
         batch.size_bytes += size_bytes
-        if batch is not before:  # only now, because an eager task runs at once
-            self._tasks.spawn(self._run(key, batch))
         try:
             return await future
         except asyncio.CancelledError:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.tasks import shield
+from quorate.core.tasks import shield, start_task
 from quorate.hosts.agents.runs.rows import (
     OWN,
     PIECES,
@@ -93,7 +93,7 @@ class RunOutput:
         self._waiting.append((step, piece))
         self._waiting_bytes += _size_bytes(piece)
         if self._writer is None or self._writer.done():
-            self._writer = asyncio.ensure_future(self._write_on())
+            self._writer = start_task(asyncio.get_running_loop(), self._write_on())
             self._writer.add_done_callback(_heard)
 
     async def add(self, step: str, piece: bytes) -> None:
@@ -125,7 +125,7 @@ class RunOutput:
         wanted = self._kept + len(self._waiting)
         while self._kept < wanted:
             if self._write is None or self._write.done():
-                self._write = asyncio.ensure_future(self._write_row())
+                self._write = start_task(asyncio.get_running_loop(), self._write_row())
                 self._write.add_done_callback(_heard)
             await shield(self._write)  # a row that was begun is never left in doubt
 
