@@ -13,7 +13,7 @@ from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.errors import OutcomeUnknown, Overloaded
+from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.options import KEPT_HERE
@@ -79,16 +79,19 @@ class Ask(Protocol):
 class AskRetry:
     """One call, across all its attempts."""
 
-    __slots__ = ("future", "id", "method", "sent", "target", "task")
+    __slots__ = ("_stops", "future", "id", "method", "sent", "stopping", "target", "task")
 
-    def __init__(self, target: str, method: str, id_: str, future: asyncio.Future[Any]) -> None:
+    def __init__(self, target: str, method: str, sent: Named, future: asyncio.Future[Any]) -> None:
         self.target = target
         self.method = method
-        self.id = id_
+        self.id: str = sent.get("request_id", "")
+        self._stops = sent.get("on_cancel") == "stop"
         self.future: asyncio.Future[Any] | None = future
         self.sent: AskHandle | None = None
         """The latest attempt."""
         self.task: asyncio.Task[None] | None = None
+        self.stopping = False
+        """Whether the caller has cancelled, and is waiting to learn the outcome."""
 
     @property
     def degraded(self) -> bool:
@@ -98,15 +101,16 @@ class AskRetry:
     @property
     def stops(self) -> bool:
         """See `AskHandle`."""
-        return self.sent is not None and self.sent.stops
+        return self._stops if self.sent is None else self.sent.stops
 
     def cancel(self) -> bool:
         """See `AskHandle`."""
         assert self.future is not None
         if self.sent is not None:
-            if self.sent.stops:
-                return self.sent.cancel()  # its outcome ends the whole call
             self.sent.cancel()
+        if self.stops:
+            self.stopping = True
+            return not self.future.done()
         self._try_no_more()
         return self.future.cancel()
 
@@ -152,7 +156,7 @@ class AskRetries:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
         timeout_s: float = options.get("timeout") or self._timeout_s
         sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))
-        call = AskRetry(target, method, sent.get("request_id", ""), self._loop.create_future())
+        call = AskRetry(target, method, sent, self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
@@ -161,6 +165,8 @@ class AskRetries:
             nonlocal first
             present, first = first, None
             if present is None:
+                if call.stopping:
+                    raise Cancelled(f"agent {target!r}, {method}: it was cancelled")
                 present = self._ask(target, method, args, kwargs, {**sent, "timeout": left_s})
                 call.sent = present
             assert present.future is not None

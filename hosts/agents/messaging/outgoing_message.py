@@ -118,8 +118,8 @@ class OutgoingMessage(Message):
         """
         assert self.future is not None
         if self.stops:
-            waits = not self.ended
-            self.caller.stop_turn(self, "it was cancelled")
+            if waits := not self.ended:
+                self.caller.stop_turn(self, "it was cancelled")
             return waits
         self.abandon()
         return self.future.cancel()

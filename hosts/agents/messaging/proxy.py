@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 
 class Pending:
-    """The result of `proxy.ask.method(...)`. Await it, repeatedly if you like, for the reply."""
+    """The result of `proxy.ask.method(...)`. Await it, repeatedly if you like, for the reply.
+
+    Cancelling a task that awaits it cancels the call. Use `asyncio.shield` to prevent that.
+    """
 
     __slots__ = ("_message",)
 
@@ -29,9 +32,15 @@ class Pending:
         self._message = message
 
     def __await__(self) -> Generator[Any, None, Any]:
-        future = self._message.future
-        assert future is not None
-        return future.__await__()
+        future = self.future
+        return (future if future.done() else self._wait()).__await__()
+
+    async def _wait(self) -> Any:
+        try:
+            return await self.future
+        except asyncio.CancelledError:
+            await self._message.give_up()
+            raise
 
     @property
     def future(self) -> asyncio.Future[Any]:

@@ -184,3 +184,25 @@ def test_invalid_cancellation_options_are_refused() -> None:
         options(timeout=0)
     with pytest.raises(UsageError, match="stop"):
         options(on_cancel="maybe")  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+@pytest.mark.parametrize("retry", [None, 3])
+async def test_cancelling_an_answered_call_keeps_its_reply(harness, at, retry):
+    worker, _ = await start(harness, at)
+    pending = worker.options(on_cancel="stop", retry=retry).ask.read()
+    await until(pending.done)
+    assert not pending.cancel()
+    assert await asyncio.wait_for(pending, 30) == []
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+@pytest.mark.parametrize("retry", [None, 3])
+async def test_cancelling_the_task_that_awaits_a_pending_call_stops_its_turn(harness, at, retry):
+    worker, there = await start(harness, at)
+    waiter = asyncio.ensure_future(worker.options(on_cancel="stop", retry=retry).ask.toil())
+    await until(lambda: there.lines)
+    waiter.cancel()
+    await asyncio.wait([waiter])
+    assert there._activation.turn is None
+    assert not await worker.begun()

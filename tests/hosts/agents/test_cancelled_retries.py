@@ -1,0 +1,40 @@
+"""A cancelled call makes no further attempts."""
+
+import asyncio
+
+import pytest
+
+import quorate
+
+
+class Till(quorate.Agent):
+    mailbox_messages_max = 1
+    paid = False
+
+    async def work(self):
+        await asyncio.sleep(0.4)  # tidy-ok: virtual time
+
+    async def pay(self):
+        self.paid = True
+
+    async def is_paid(self):
+        return self.paid
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+@pytest.mark.parametrize("after_s", [0, 0.1])
+@pytest.mark.quorate(hosts=3, agents=[Till], virtual=True, seeds=1)
+async def test_a_refused_call_is_not_retried_once_it_is_cancelled(quorate_cluster, at, after_s):
+    till = await quorate_cluster.hosts["a"].agents.start(Till, "till", hints={"host": at})
+    assert not await till.is_paid()
+    till.tell.work()
+    await asyncio.sleep(0.1)  # tidy-ok: virtual time
+    till.tell.work()
+    retry = quorate.Retry(20, delay=0.5, delay_max=0.5)
+    pending = till.options(retry=retry, on_cancel="stop").ask.pay()
+    await asyncio.sleep(after_s)  # tidy-ok: virtual time
+    assert pending.cancel()
+    with pytest.raises(quorate.Cancelled):
+        await pending
+    await asyncio.sleep(5)  # tidy-ok: virtual time
+    assert not await till.is_paid()
