@@ -1,6 +1,6 @@
 """Durable chats, and Pydantic AI agents whose model requests and tool calls are durable steps.
 
-Install the extra `ai` to use this module. See `docs/chat.md`.
+Install the extra `ai` to use this module. See `docs/reference/chat.md`.
 """
 
 try:

@@ -1,7 +1,7 @@
 """A Celery broker and result backend, with URLs such as `quorate://a:7501,b:7501`.
 
 Importing this module registers the URL scheme. Install the extra `celery` to use it. See
-`docs/celery.md`.
+`docs/guide/celery.md`.
 """
 
 from quorate.hosts.adapters import requires_extra

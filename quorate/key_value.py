@@ -1,6 +1,6 @@
 """A store for py-key-value, and so for FastMCP.
 
-Install the extra `key-value` to use this module. See `docs/key-value.md`.
+Install the extra `key-value` to use this module. See `docs/guide/fastmcp.md`.
 """
 
 from quorate.hosts.adapters import requires_extra

@@ -1,6 +1,6 @@
 """A checkpointer and a store for LangGraph.
 
-Install the extra `langgraph` to use this module. See `docs/langgraph.md`.
+Install the extra `langgraph` to use this module. See `docs/guide/langgraph.md`.
 """
 
 from quorate.hosts.adapters import requires_extra

@@ -1,6 +1,6 @@
 """A session for the OpenAI Agents SDK.
 
-Install the extra `openai-agents` to use this module. See `docs/openai-agents.md`.
+Install the extra `openai-agents` to use this module. See `docs/guide/openai-agents.md`.
 """
 
 from quorate.hosts.adapters import requires_extra

@@ -1,6 +1,6 @@
 """The blocking API, for programs without an event loop.
 
-See `docs/sync.md`. The types are in `sync.pyi`.
+See `docs/reference/sync-api.md`. The types are in `sync.pyi`.
 """
 
 from typing import Any

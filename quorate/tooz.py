@@ -3,7 +3,7 @@
 The driver uses only the public API of `quorate.sync`. tooz cannot express an unknown outcome, so
 each group change is one transaction that is retried under a request ID. It therefore gets a
 definite answer across a leader change. Members and leaders are keys on the client's lease. See
-`docs/coordination.md`.
+`docs/reference/locks.md`.
 """
 
 from __future__ import annotations

@@ -103,7 +103,7 @@ def _tradeoffs(run: Run) -> list[Block]:
         f"The setup is {tradeoffs.setup(found)}. The load is {found['repetitions']} repetitions of "
         f"{found['seconds']:g} s, with {found['in_flight']:,} calls in flight for the throughput. "
         f"During a partition, a call has {found['deadline_s']:g} s to succeed. The figures are "
-        "from the run that [Benchmarks](benchmarks.md) describes."
+        "from the run that [Benchmarks](../reference/benchmarks.md) describes."
     )
     return [tradeoffs.table(found), _paragraph(text)]
 
@@ -114,7 +114,7 @@ def _of(name: str, blocks: Callable[[Any], Iterable[Block]]) -> Callable[[Run], 
 
 PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
     "README.md": {"HEADLINE": _headline, "RECOVERY": _recovery},
-    "docs/benchmarks.md": {
+    "docs/reference/benchmarks.md": {
         "SETUP": _setup,
         "OPERATIONS": _of("headline", operations_blocks),
         "TARGETS": _of("figures", lambda figures: [targets_table(figures)]),
@@ -123,8 +123,8 @@ PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
         "RECOVERY": _recovery,
         "OVERLOAD": _of("overload", overload_blocks),
     },
-    "docs/scaling.md": {"SCALING": _of("scaling", scaling_tables)},
-    "docs/consistency.md": {"TRADEOFFS": _tradeoffs},
+    "docs/reference/scaling.md": {"SCALING": _of("scaling", scaling_tables)},
+    "docs/guide/consistency-levels.md": {"TRADEOFFS": _tradeoffs},
 }
 """The generated parts of each page, by the name in their marks."""
 

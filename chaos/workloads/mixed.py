@@ -1,7 +1,7 @@
 """The workload `mixed`: strong and eventual writes, and strong and local reads, on one key.
 
-As `docs/stores.md` states, strong operations are linearizable among themselves. Other reads return
-only written values, and all hosts converge after healing.
+As `docs/reference/stores.md` states, strong operations are linearizable among themselves. Other
+reads return only written values, and all hosts converge after healing.
 """
 
 from __future__ import annotations

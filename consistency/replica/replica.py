@@ -1,8 +1,8 @@
 """The API of a host's store replica: definitions, ownership, reads, writes and anti-entropy.
 
 All stores share one log and one replication stream per peer. The replica is driven by calls and
-callbacks on one thread, and reads only the clock that it is given. `docs/architecture.md` walks
-through a write.
+callbacks on one thread, and reads only the clock that it is given. `docs/internals/architecture.md`
+walks through a write.
 """
 
 from __future__ import annotations

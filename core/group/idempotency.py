@@ -42,7 +42,7 @@ R = TypeVar("R")
 
 
 class WriteKeywords(TypedDict, total=False):
-    """The keyword arguments of every call that changes something. See `docs/group.md`."""
+    """The keyword arguments of every call that changes something."""
 
     timeout: float | None
     request_id: str | None

@@ -6,7 +6,7 @@ returns.
 Invariants:
 
 - Every copy of a command has the same (session, sequence), so the state machine applies it once
-  (hazard S9 of `docs/raft.md`).
+  (hazard S9 of `docs/internals/raft.md`).
 - `copies` counts the copies whose outcome is unknown. A refused copy is certainly not applied. A
   failed call is `not_applied` if the count is 0, and otherwise `unknown`.
 - `ack_low` is the lowest sequence that is still waiting for its result. The state machine discards

@@ -301,7 +301,8 @@ class PeerRpc:
                 reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
 
     def _is_new(self, peer: str, run: Any, id_: int, lane: Lane) -> bool:
-        """Return False for a late duplicate or an abandoned request (hazard S2 of `docs/raft.md`).
+        """Return False for a late duplicate or an abandoned request (hazard S2 of
+        `docs/internals/raft.md`).
 
         The requests of one incarnation and one lane arrive in order, so any that is out of order
         is one of those.

@@ -4,8 +4,9 @@ A command is a tuple `(op, *arguments)` of plain values. A batch is the CBOR lis
 session, ack_low, [[sequence, op, *arguments], ...]]` from one client session.
 
 A higher version or an unknown operation comes from a newer release, and raises
-`UnsupportedCommand`, which stops the host before it can diverge (hazard S15 of `docs/raft.md`). No
-other defect in a batch raises, and every host handles it in the same way.
+`UnsupportedCommand`, which stops the host before it can diverge (hazard S15 of
+`docs/internals/raft.md`). No other defect in a batch raises, and every host handles it in the same
+way.
 """
 
 from __future__ import annotations

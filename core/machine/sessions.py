@@ -1,7 +1,7 @@
 """Client sessions, which give each (session, sequence) one effect and one result.
 
-This closes hazard S9 of `docs/raft.md`. Changed sessions are written to the store only by `save`,
-and a stored session is decoded on first use.
+This closes hazard S9 of `docs/internals/raft.md`. Changed sessions are written to the store only by
+`save`, and a stored session is decoded on first use.
 
 Invariants:
 

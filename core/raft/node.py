@@ -32,7 +32,7 @@ FROM_STRANGERS = frozenset({"pre_vote", "vote"})
 
 
 class RaftNode(NodeState):
-    """One Raft member. `docs/raft.md` lists where each hazard of the base is fixed."""
+    """One Raft member. `docs/internals/raft.md` lists where each hazard of the base is fixed."""
 
     sync_overdue = False
     """Whether the current flush is so slow that the followers should commit without it."""

@@ -124,10 +124,10 @@ def on_config(config: MkDocsConfig) -> None:
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
     """Add the generated pages and the linked files."""
-    linked = sorted(DOCS.glob("*.md"))
+    linked = sorted(DOCS.rglob("*.md"))
     for path in linked:  # grows during the loop
-        if path.parent == DOCS:
-            files.src_uris[path.name].content_string = relink(path, linked)
+        if path.is_relative_to(DOCS):
+            files.src_uris[site_path(path)].content_string = relink(path, linked)
         else:
             content = path.read_bytes() if path.suffix in IMAGES else relink(path, linked)
             files.append(File.generated(config, site_path(path), content=content))

@@ -6,6 +6,6 @@ An outgoing call passes through `proxy.py`, `calls.py`, `routing.py` and `outbox
 generator, the connections and the Raft group are passed in, so everything also runs in the
 simulator.
 
-`docs/agents.md` states the guarantees. `docs/architecture.md` walks through a call, a move and a
-failover.
+`docs/reference/agents.md` states the guarantees. `docs/internals/architecture.md` walks through a
+call, a move and a failover.
 """

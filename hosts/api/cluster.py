@@ -129,7 +129,7 @@ class Finalized(Struct):
 async def finalize_upgrade(call: Call, request: Empty) -> Finalized:
     """Switch to this release's command version, after which no host can be rolled back.
 
-    See [upgrades](upgrades.md).
+    See [upgrades](../guide/upgrades.md).
     """
     return Finalized(await call.host.finalize_upgrade(timeout=call.timeout))
 

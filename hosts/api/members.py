@@ -155,7 +155,7 @@ class OkToStop(Struct):
 async def ok_to_stop(call: Call, request: OneMember) -> dict[str, Any]:
     """Check whether a member is safe to stop now.
 
-    See [rolling restart](operate.md#rolling-restart).
+    See [rolling restart](deployment.md#rolling-restart).
     """
     return await call.host.survey.ok_to_stop(request.member, call.timeout)
 

@@ -80,7 +80,9 @@ def callable_by_name(name: str) -> Operation:
     """Return an operation that has a transport-neutral handler. Raises `UsageError`."""
     found = operations().get(name)
     if found is None:
-        raise UsageError(f"there is no operation {name!r:.60}: docs/http-api.md lists the names")
+        raise UsageError(
+            f"there is no operation {name!r:.60}: docs/reference/http-api.md lists the names"
+        )
     if found.handler is None:
         raise UsageError(f"{name} cannot be called by name: use {found.python or found.route}")
     return found

@@ -14,13 +14,13 @@ from quorate.core.pagination import Pages
 
 T = TypeVar("T")
 REFUSED: list[str] = []
-"""The names of all host-only methods. `docs/clients.md` lists them."""
+"""The names of all host-only methods. `docs/reference/clients.md` lists them."""
 
 
 def refusal(what: str) -> UsageError:
     return UsageError(
         f"{what} is for hosts, and this is a client: call it on a host, or in an agent "
-        "(docs/clients.md says what a client can use instead)"
+        "(docs/reference/clients.md says what a client can use instead)"
     )
 
 

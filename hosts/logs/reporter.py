@@ -1,7 +1,7 @@
 """Turns the events of a host's components into log messages.
 
 It reports changes as this host sees them, and never polls. The event kinds are a stable interface
-for log filters, and `docs/monitoring.md#logs` lists them.
+for log filters, and `docs/reference/monitoring.md#logs` lists them.
 """
 
 from __future__ import annotations

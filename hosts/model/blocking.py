@@ -41,7 +41,7 @@ def blocking(
     """Run a plain (not async) method of an agent in a thread, so that it may block.
 
     All callers await the method, including the agent's own methods. The method cannot use
-    `self.state` or other calls that act on the cluster. See `docs/agents.md`.
+    `self.state` or other calls that act on the cluster. See `docs/reference/agents.md`.
 
     Args:
         pool: The name of a thread pool on the host.

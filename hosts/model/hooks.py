@@ -127,7 +127,8 @@ class AgentHooks:
     backup_s: ClassVar[float | None] = None
     """Seconds between copies of the state, which are taken only if the state has changed.
 
-    The host restores the last copy if the state is corrupted. See `docs/agent-operations.md`.
+    The host restores the last copy if the state is corrupted. See
+    `docs/reference/agent-placement.md`.
     """
 
     # --- hooks: override what is needed -----------------------------------------------------------

@@ -240,7 +240,7 @@ class Settings:
         if self.command_version_max not in (None, *range(RELEASED_VERSION, COMMAND_VERSION + 1)):
             raise ConfigError(
                 f"command_version_max = {self.command_version_max} is not a command version of any "
-                "release: docs/upgrades.md lists them"
+                "release: docs/guide/upgrades.md lists them"
             )
         if self.session_lease_s < 1:
             raise ConfigError(

@@ -59,7 +59,7 @@ class Topic(Generic[T]):
     """A durable publish/subscribe topic, from `host.topic(name)` or `self.agents.topic(name)`.
 
     Each message has a subject and a value. Read messages with `watch`, alone or in a consumer
-    group, or handle them in agents with `@quorate.on`. See `docs/topics.md`.
+    group, or handle them in agents with `@quorate.on`. See `docs/reference/topics.md`.
 
     Example:
         ```python

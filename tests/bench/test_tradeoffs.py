@@ -216,7 +216,7 @@ def test_the_page_of_a_report_shows_lost_updates(tmp_path: Path) -> None:
 
 
 def test_the_manual_lists_every_option_with_its_default() -> None:
-    page = (ROOT / "docs/consistency.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/guide/consistency-levels.md").read_text(encoding="utf-8")
     for option in tradeoffs.OPTIONS:
         assert f"| `{option.flag}` | {getattr(Settings(), option.name):g} |" in page
 

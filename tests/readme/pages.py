@@ -8,9 +8,14 @@ from typing import NamedTuple
 
 from tests.tidy.source import ROOT
 
-PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))
-WALKTHROUGHS = (ROOT / "docs" / "tutorial.md", ROOT / "docs" / "web.md")
+PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
+WALKTHROUGHS = (ROOT / "docs/guide/tutorial.md", ROOT / "docs/guide/web-frameworks.md")
 """Pages whose files and commands run together as real processes, in `test_walkthroughs.py`."""
+
+
+def page_id(page: Path) -> str:
+    """Return a test ID such as `guide-runs`."""
+    return f"{page.parent.name}-{page.stem}" if page.parents[1].name == "docs" else page.stem
 
 
 class Block(NamedTuple):

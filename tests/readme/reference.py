@@ -85,7 +85,10 @@ def _cells(*cells: str) -> str:
     return "".join(f"| {cell} " if cell else "| " for cell in cells) + "|\n"
 
 
-PAGES: dict[str, Callable[[str], str]] = {"http-api.md": http_page, "command.md": command_page}
+PAGES: dict[str, Callable[[str], str]] = {
+    "reference/http-api.md": http_page,
+    "reference/command-line.md": command_page,
+}
 
 if __name__ == "__main__":
     for page, update in PAGES.items():

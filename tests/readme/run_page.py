@@ -1,4 +1,5 @@
-"""Runs the Python blocks of one page: `python -m tests.readme.run_page docs/group.md`.
+"""Runs the Python blocks of one page: `python -m tests.readme.run_page
+docs/reference/key-value-store.md`.
 
 Each block runs as a script of its own, in a fresh `__main__` module, as if a reader had saved it
 to a file. All blocks share this process, which saves an interpreter start for each.

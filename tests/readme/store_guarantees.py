@@ -1,7 +1,7 @@
 """The guarantees of each consistency level, as data for the manual and the tests.
 
 Each guarantee names the tests that fail if it is violated. A test checks that those tests exist and
-that `docs/stores.md` shows exactly these tables.
+that `docs/reference/stores.md` shows exactly these tables.
 """
 
 from __future__ import annotations

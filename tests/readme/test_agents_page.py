@@ -12,7 +12,7 @@ from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
-PAGE = (ROOT / "docs" / "agents.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/agents.md").read_text(encoding="utf-8")
 
 
 def section(title: str) -> str:

@@ -18,7 +18,7 @@ from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
-PAGE = (ROOT / "docs" / "cluster.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/hosts.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| `(\w+)` \| (.+?) \| (.+) \|$", PAGE, flags=re.MULTILINE)
 
 
@@ -36,7 +36,7 @@ def test_the_table_has_every_setting_with_its_default() -> None:
 
 
 def test_a_file_of_settings_is_understood(tmp_path: Path) -> None:
-    (block,) = blocks(ROOT / "docs" / "cluster.md", "toml")
+    (block,) = blocks(ROOT / "docs/reference/hosts.md", "toml")
     (tmp_path / "a.toml").write_text(block.text, encoding="utf-8")
     values = load_toml(tmp_path / "a.toml")
     Host(values.pop("id"), **values)

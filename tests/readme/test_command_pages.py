@@ -35,9 +35,9 @@ def section(page: str, title: str) -> str:
 @pytest.mark.parametrize(
     ("page", "title", "parser"),
     [
-        ("command.md", "", build()),
-        ("chaos.md", "Commands", words_of_chaos.build()),
-        ("benchmarks.md", "Commands", words_of_bench()),
+        ("reference/command-line.md", "", build()),
+        ("internals/chaos-tests.md", "Commands", words_of_chaos.build()),
+        ("reference/benchmarks.md", "Commands", words_of_bench()),
     ],
     ids=["quorate", "quorate chaos", "quorate bench"],
 )
@@ -54,12 +54,12 @@ def test_every_command_is_there_with_its_options(page: str, title: str, parser: 
 @pytest.mark.parametrize(
     ("page", "title", "there"),
     [
-        ("chaos.md", "Workloads", WORKLOADS),
-        ("chaos.md", "Faults", FAULTS),
-        ("histories.md", "Models", MODELS),
-        ("virtual-time.md", "Subjects", SUBJECTS),
-        ("benchmarks.md", "List of benchmarks", QUESTIONS),
-        ("benchmarks.md", "Method", SYSTEMS),
+        ("internals/chaos-tests.md", "Workloads", WORKLOADS),
+        ("internals/chaos-tests.md", "Faults", FAULTS),
+        ("reference/history-checkers.md", "Models", MODELS),
+        ("internals/simulation.md", "Subjects", SUBJECTS),
+        ("reference/benchmarks.md", "List of benchmarks", QUESTIONS),
+        ("reference/benchmarks.md", "Method", SYSTEMS),
     ],
     ids=["workloads", "faults", "models", "subjects", "questions", "systems"],
 )
@@ -71,7 +71,9 @@ def test_a_table_of_choices_lists_exactly_those_that_exist(
 
 
 def test_every_option_of_virtual_time_is_there() -> None:
-    page = section("virtual-time.md", "")  # the options that begin with --quorate are pytest's
+    page = section(
+        "internals/simulation.md", ""
+    )  # the options that begin with --quorate are pytest's
     rows = re.findall(r"^\| (`--(?!quorate).+?) \|", page, flags=re.MULTILINE)
     documented = set(re.findall(r"--[a-z-]+", " ".join(rows))) - EVERYWHERE
     (there,) = [one for one in commands(words_of_chaos.build()) if one.words == "virtual"]

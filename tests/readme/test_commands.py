@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from quorate.core.wire.tls import dev_certificates
-from tests.readme.pages import PAGES, commands
+from tests.readme.pages import PAGES, commands, page_id
 from tests.readme.terminal import Terminal
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
 TYPED = [page for page in PAGES if any(map(Terminal.runs, commands(page)))]
-FOUNDED = next(one for one in commands(ROOT / "docs" / "cluster.md") if "quorate host" in one)
+FOUNDED = next(one for one in commands(ROOT / "docs/reference/hosts.md") if "quorate host" in one)
 """For a page that begins with hosts that run."""
 SECRET = "known-to-every-reader"
 CART = """
@@ -75,7 +75,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         sys.modules.pop(name, None)
 
 
-@pytest.mark.parametrize("page", TYPED, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", TYPED, ids=page_id)
 @pytest.mark.usefixtures("folder")
 def test_the_commands_of_a_page_do_what_it_says(page: Path) -> None:
     lines = [line for line in commands(page) if Terminal.runs(line)]

@@ -12,7 +12,7 @@ from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
-PAGE = (ROOT / "docs" / "errors.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/errors.md").read_text(encoding="utf-8")
 FAMILIES = {
     "Usage errors": errors.UsageError,
     "Rejected requests": errors.Refused,

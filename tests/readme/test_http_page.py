@@ -20,9 +20,11 @@ def test_the_tables_are_current(page: str) -> None:
 
 
 def test_a_missing_command_is_added() -> None:
-    text = (ROOT / "docs" / "command.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/reference/command-line.md").read_text(encoding="utf-8")
     kept = [line for line in text.splitlines(keepends=True) if "`queue extend " not in line]
-    assert "| `queue extend NAME ID TOKEN` | Restart the TTL" in PAGES["command.md"]("".join(kept))
+    assert "| `queue extend NAME ID TOKEN` | Restart the TTL" in PAGES["reference/command-line.md"](
+        "".join(kept)
+    )
 
 
 def test_the_example_for_contributors_is_real() -> None:

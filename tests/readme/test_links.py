@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.readme.pages import PAGES
+from tests.readme.pages import PAGES, page_id
 from tests.tidy.source import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]
@@ -20,7 +20,7 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-@pytest.mark.parametrize("page", [*PAGES, ROOT / "CONTRIBUTING.md"], ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", [*PAGES, ROOT / "CONTRIBUTING.md"], ids=page_id)
 def test_every_link_leads_somewhere(page: Path) -> None:
     text = re.sub(r"(?ms)^```.*?^```|`[^`\n]+`", "", page.read_text(encoding="utf-8"))
     for target in re.findall(r"\]\(([^)\s]+)\)", text):

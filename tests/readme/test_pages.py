@@ -20,7 +20,7 @@ import pytest
 from quorate.chaos.cli import arguments as chaos_arguments
 from quorate.hosts.cli.parser import build
 from tests.readme import run_page
-from tests.readme.pages import PAGES, WALKTHROUGHS, blocks, commands
+from tests.readme.pages import PAGES, WALKTHROUGHS, blocks, commands, page_id
 from tests.readme.terminal import Terminal
 from tests.tidy.source import ROOT
 
@@ -40,7 +40,7 @@ COMMANDS = [(page, one) for page in PAGES for one in commands(page) if not Termi
 """The commands that are only parsed. `test_commands.py` runs the others."""
 
 
-@pytest.mark.parametrize("page", RUNNING, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", RUNNING, ids=page_id)
 def test_the_python_of_a_page_runs_as_written(
     tmp_path: Path,
     page: Path,
@@ -53,11 +53,11 @@ def test_the_python_of_a_page_runs_as_written(
     monkeypatch.setattr("quorate.core.tracing._variables", {})
     run_page.main(page)
     shown = capsys.readouterr()
-    assert shown.out, "an example should show something"
+    assert shown.out or page.parent.name == "reference", "an example should show something"
     assert "Traceback" not in shown.err + caplog.text
 
 
-@pytest.mark.parametrize("page", RUNNING, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", [p for p in RUNNING if p.parent.name != "reference"], ids=page_id)
 def test_the_first_example_is_a_complete_script(page: Path) -> None:
     """It must do something when it is run, not only define names."""
     first = blocks(page, "python")[0]
@@ -65,7 +65,7 @@ def test_the_first_example_is_a_complete_script(page: Path) -> None:
     assert first.is_test or any(isinstance(one, ast.Expr | ast.With | ast.If) for one in statements)
 
 
-@pytest.mark.parametrize("page", TESTING, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", TESTING, ids=page_id)
 def test_the_tests_of_a_page_pass(tmp_path: Path, page: Path) -> None:
     """The page's other Python blocks become the module `my_shop`, which its tests import."""
     parts = blocks(page, "python")
@@ -90,7 +90,7 @@ def test_every_block_of_the_manual_is_of_a_kind_that_runs() -> None:
     """JSON blocks must parse. Text blocks show the output of a command or a log."""
     for page in PAGES[1:]:
         fences = re.findall(r"^```(.*)$", page.read_text(encoding="utf-8"), flags=re.MULTILINE)
-        assert set(fences[::2]) <= {"python", "sh", "json", "toml", "text", "mermaid", ""}, page
+        assert set(fences[::2]) <= {"python", "sh", "json", "toml", "text", "yaml", "mermaid", ""}
         assert all(json.loads(block.text) for block in blocks(page, "json"))
 
 
@@ -117,7 +117,9 @@ def parse_arguments(module: str, words: list[str], monkeypatch: pytest.MonkeyPat
         runpy.run_path(found.origin, run_name="__main__")
 
 
-@pytest.mark.parametrize(("page", "line"), COMMANDS, ids=lambda one: getattr(one, "stem", one))
+@pytest.mark.parametrize(
+    ("page", "line"), COMMANDS, ids=lambda one: page_id(one) if isinstance(one, Path) else one
+)
 def test_a_command_is_understood(page: Path, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
     words = shlex.split(line, comments=True)
     while re.match(r"[A-Z_]+=", words[0]):

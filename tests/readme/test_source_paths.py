@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_the_files_on_the_paths_of_operations_exist():
-    page = (ROOT / "docs" / "architecture.md").read_text()
+    page = (ROOT / "docs/internals/architecture.md").read_text()
     rows = re.findall(r"^\| [^|]+ \| `(\S+/)` \| (.+) \|$", page, re.MULTILINE)
     paths = [folder + name for folder, names in rows for name in re.findall("`(.+?)`", names)]
     assert len(paths) > 50

@@ -13,7 +13,7 @@ from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
-PAGE = (ROOT / "docs" / "stores.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/stores.md").read_text(encoding="utf-8")
 
 CHECKED = sorted({one for row in (*LEVELS, *MIXED) for one in row.checked_by})
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from quorate.core.wire.port_allocator import free_addresses
-from tests.readme.pages import WALKTHROUGHS, blocks
+from tests.readme.pages import WALKTHROUGHS, blocks, page_id
 
 pytestmark = pytest.mark.processes
 
@@ -29,7 +29,7 @@ def with_any_survivor(text: str) -> str:
     return text.replace("by host c", "by host b")
 
 
-@pytest.mark.parametrize("page", WALKTHROUGHS, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", WALKTHROUGHS, ids=page_id)
 def test_a_walkthrough_works_as_printed(page: Path, tmp_path: Path) -> None:
     printed = sorted(set(PORT.findall(page.read_text(encoding="utf-8"))))
     free = [address.rpartition(":")[2] for address in free_addresses(len(printed))]

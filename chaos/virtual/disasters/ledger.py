@@ -1,7 +1,7 @@
 """The record of acknowledged writes, and of those that a disaster was allowed to lose.
 
 Every write carries a unique label. A write must be readable at the end unless a disaster *waived*
-it. The three rules for that are the promises of docs/backup.md and docs/cluster.md:
+it. The three rules for that are the promises of docs/guide/backup.md and docs/reference/hosts.md:
 
 - A restore may lose what was acknowledged after the backup began, and eventual writes that were
   made on a host that the backup reports as missing.

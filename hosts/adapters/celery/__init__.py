@@ -1,1 +1,1 @@
-"""A Celery broker and result backend. See `docs/celery.md`."""
+"""A Celery broker and result backend. See `docs/guide/celery.md`."""

@@ -1,1 +1,1 @@
-"""A checkpointer and a store for LangGraph. See `docs/langgraph.md`."""
+"""A checkpointer and a store for LangGraph. See `docs/guide/langgraph.md`."""

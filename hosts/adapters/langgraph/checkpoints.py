@@ -1,4 +1,4 @@
-"""Stores serialized checkpoints in `kv`. `docs/formats.md` lists the keys.
+"""Stores serialized checkpoints in `kv`. `docs/internals/formats.md` lists the keys.
 
 A channel value is split into chunks, and a checkpoint shares the chunks that its parent has. A list
 that grows, such as a conversation, is therefore sent and stored about once.

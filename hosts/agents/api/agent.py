@@ -68,7 +68,7 @@ class Agent(AgentHooks):
     back and the caller gets `AgentError`.
 
     Ordinary attributes exist only in memory. They are lost in a failover or a passivation, and
-    survive a move only through `on_checkpoint`. See `docs/agents.md`.
+    survive a move only through `on_checkpoint`. See `docs/reference/agents.md`.
 
     Example:
         ```python

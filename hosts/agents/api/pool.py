@@ -129,7 +129,7 @@ class Pool(Blueprint, Agent, Generic[A]):
     """A fixed number of agents of one class that share the calls made to them.
 
     Pass a `Pool` to `agents.start`, and use the handle that it returns. The members are named
-    `name/0`, `name/1` and so on, and are restarted when they die. See `docs/queues.md`.
+    `name/0`, `name/1` and so on, and are restarted when they die. See `docs/reference/queues.md`.
 
     Args:
         cls: The class of the members, or its kind.

@@ -315,7 +315,7 @@ class Keeper(Agent):
 class Supervisor(Blueprint, Agent):
     """An agent that starts child agents and restarts them when they die, as in Erlang/OTP.
 
-    Pass a `Supervisor` to `agents.start`. See `docs/supervision.md`.
+    Pass a `Supervisor` to `agents.start`. See `docs/reference/supervision.md`.
 
     Args:
         children: The children by key, in start order. They are named `name/key`.

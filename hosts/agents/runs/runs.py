@@ -100,7 +100,7 @@ class Runs:
     """Starts, finds and schedules runs (durable workflows). Use it as `host.runs`.
 
     A run is one execution of a `@quorate.durable` method. It continues if its caller exits or its
-    host fails. See `docs/runs.md`.
+    host fails. See `docs/reference/runs.md`.
 
     Example:
         ```python

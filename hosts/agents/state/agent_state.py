@@ -47,7 +47,7 @@ class AgentState(TypedKeys):
 
     Writes belong to the current turn, and are committed atomically when it ends. A turn reads its
     own writes. Writing outside a turn, or in a `@shared` method, raises `UsageError`. Keys are
-    strings, and values are the plain values that `docs/values.md` describes.
+    strings, and values are the plain values that `docs/reference/values.md` describes.
 
     A write without `consistency=` uses the level from the caller's `options(consistency=)`, or else
     the class's `consistency`.

@@ -200,7 +200,7 @@ def test_injected_bug_an_open_breaker_counts(kind, monkeypatch):
 
 
 def test_the_manual_shows_this_table():
-    page = (Path(__file__).parents[3] / "docs/attempts.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/retries.md").read_text()
     assert f"| The work | {' | '.join(KINDS)} |" in page
     for failure, counts in STARTS.items():
         assert f"| {failure} | {' | '.join(map(str, counts))} |" in page

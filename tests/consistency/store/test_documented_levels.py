@@ -16,7 +16,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.consistency.store.conftest import cut, everywhere, heal, until
 from tests.scenarios import FAST, run_scenario
 
-PAGE = Path(__file__).parents[3] / "docs" / "partitions.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/network-partitions.md"
 BEGIN, END = (
     "<!-- CUT: begin (made by tests/consistency/store/test_documented_levels.py) -->\n",
     "<!-- CUT: end -->",

@@ -53,7 +53,7 @@ def test_the_table_has_every_option_of_the_installed_celery():
 
 
 def test_the_guide_names_every_refused_option():
-    names = set(re.findall(r"`(\w+)", (ROOT / "docs/celery.md").read_text()))
+    names = set(re.findall(r"`(\w+)", (ROOT / "docs/guide/celery.md").read_text()))
     assert options.ADVICE.keys() <= names
 
 

@@ -81,11 +81,11 @@ def view(state):
 
 async def migrate(old, new):
     """Copy the thread with the guide's function, whose blocking calls are run afterwards."""
-    page = (Path(__file__).parents[3] / "docs/langgraph.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guide/langgraph.md").read_text()
     code = ast.parse(next(block for block in page.split("```") if "def migrate" in block))
     kinds = ast.ImportFrom | ast.FunctionDef
     code.body, names, calls = [node for node in code.body if isinstance(node, kinds)], {}, []
-    exec(compile(code, "docs/langgraph.md", "exec"), names)  # tidy-ok: tests the guide itself
+    exec(compile(code, "docs/guide/langgraph.md", "exec"), names)  # tidy-ok: tests the guide itself
     deferred = SimpleNamespace(
         put=lambda *args: calls.append((new.aput, args)),
         put_writes=lambda *args: calls.append((new.aput_writes, args)),

@@ -1,8 +1,8 @@
 """Lists every operation that a transport lacks, with the reason, and fails on any other gap.
 
-An operation of the table gives its reasons in `missing=`, and docs/http-api.md shows them. The
-lists here cover the other direction: methods of the Python API that are not in the table, and so
-are missing from HTTP and from the command, and methods that a client refuses.
+An operation of the table gives its reasons in `missing=`, and docs/reference/http-api.md shows
+them. The lists here cover the other direction: methods of the Python API that are not in the table,
+and so are missing from HTTP and from the command, and methods that a client refuses.
 """
 
 from __future__ import annotations

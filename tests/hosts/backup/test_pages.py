@@ -14,7 +14,7 @@ from quorate.hosts.backup.format import BACKUP_FORMAT, KINDS
 from quorate.hosts.datadir.folder import LOG_FORMAT, STORES_FORMAT
 from tests.tidy.source import ROOT
 
-FORMATS = (ROOT / "docs" / "formats.md").read_text(encoding="utf-8")
+FORMATS = (ROOT / "docs/internals/formats.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(

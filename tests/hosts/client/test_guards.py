@@ -155,7 +155,7 @@ async def test_host_only_features_are_refused_with_an_explanation() -> None:
             list(client.agents.list())
         with pytest.raises(quorate.UsageError, match="belongs to the event loop"):
             await asyncio.to_thread(asyncio.run, client.kv.get("k"))
-    page = (ROOT / "docs" / "clients.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/clients.md").read_text(encoding="utf-8")
     assert [name for name in REFUSED if f"`{name}`" not in page] == []
 
 

@@ -120,7 +120,7 @@ def test_things_are_labels_and_units_are_converted():
 
 def test_every_metric_that_alerts_board_and_manual_name_is_there(scraped):
     there = set(re.findall(r"\bquorate_\w+", "".join(scraped["current"])))
-    manual = (ROOT / "docs" / "monitoring.md").read_text()
+    manual = (ROOT / "docs/reference/monitoring.md").read_text()
     for text in (
         (EXAMPLES / "alerts.yml").read_text(),
         str(json.loads((EXAMPLES / "grafana.json").read_text())),
