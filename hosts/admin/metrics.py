@@ -9,8 +9,10 @@ copy.
 from __future__ import annotations
 
 import asyncio
+import tomllib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import web
@@ -48,38 +50,10 @@ SCRAPER = "X-Prometheus-Scrape-Timeout-Seconds"
 RENDERED_QUEUES = 50
 """How many queues a scrape renders before it lets other tasks run."""
 
-HELP = {
-    "quorate_commit_seconds": (
-        "Latency of this host's strong writes, from the call until applied locally"
-    ),
-    "quorate_read_seconds": (
-        "Latency of this host's strong reads, from the call until it can be answered"
-    ),
-    "quorate_sync_seconds": "Latency of Raft log writes, until they are reported to be on disk",
-    "quorate_ask_seconds": "Latency of this host's agent calls, until their result or error",
-    "quorate_method_seconds": (
-        "Latency of agent methods on this host, from the mailbox to the end of the turn"
-    ),
-    "quorate_wait_seconds": "Expected wait of the work that was admitted behind a backlog",
-    "quorate_overload_lines_refused_total": "Calls that a waiting line refused with Overloaded",
-    "quorate_overload_breaker_refused_total": "Agent calls that an open circuit breaker refused",
-    "quorate_build_info": "Always 1, labelled with the version of this host",
-    "quorate_disk_file_bytes": "Size of each database file in this host's data folder",
-    "quorate_disk_feature_bytes": "Live data of each feature on this host",
-    "quorate_disk_namespace_bytes": "Live data of the largest namespaces and stores on this host",
-    "quorate_disk_free_pages_bytes": "Space in the database files that compaction would return",
-    "quorate_has_leader": "1 while this host knows a leader",
-    "quorate_is_leader": "1 while this host is the leader",
-    "quorate_leaders_total": "Elections whose winner this host has observed",
-    "quorate_lasting_errors": "Background tasks that are currently failing repeatedly on this host",
-    "quorate_lasting_errors_total": "Background tasks that have kept failing for 10 s or more",
-    "quorate_member_lag_entries": "Entries of the leader's log that a member lacks",
-    "quorate_partition_reaches_quorum": "1 while this host reaches a majority of the voters",
-    "quorate_raft_storage_full": "1 while the Raft log cannot be written on this host",
-    "quorate_runs_suspended": "Runs in the whole cluster that the current code cannot replay",
-    "quorate_agents_without_class": "Agents in the whole cluster whose class no host has",
-}
-"""Other metrics use their name as their help text."""
+DESCRIPTIONS: dict[str, dict[str, str]] = tomllib.loads(
+    Path(__file__).with_name("metric_descriptions.toml").read_text(encoding="utf-8")
+)
+HELP = {name: text for section in DESCRIPTIONS.values() for name, text in section.items()}
 
 
 async def statistics(http: web.Request, call: Call, request: Empty) -> web.Response:

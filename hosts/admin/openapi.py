@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import json
+import re
+import tomllib
 from collections.abc import Iterable, Mapping
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any, cast
 
 from quorate.hosts.admin import problems
@@ -34,6 +38,8 @@ WITHOUT_BODY = (101, 304)
 HEADERS = {"If-Match": "ETag", "Session-Token": "Session-Token"}
 """An operation that accepts the request header responds with the corresponding header."""
 A_PROBLEM = {problems.CONTENT_TYPE: {"schema": PROBLEM}}
+EXAMPLES = tomllib.loads(Path(__file__).with_name("openapi_examples.toml").read_text("utf-8"))
+MANUAL_LINK = re.compile(r"\[([^]]+)\]\((?:\.\./\w+/)?[\w.#-]+\)")
 
 
 def document(operations: Iterable[Operation], version: str) -> dict[str, Any]:
@@ -82,6 +88,7 @@ def _operation(operation: Operation) -> dict[str, Any]:
     described: dict[str, Any] = {
         "operationId": operation.identifier,
         "summary": operation.summary,
+        "description": _description(operation),
         "tags": [operation.tag],
         "parameters": _parameters(operation),
         "responses": responses,
@@ -90,9 +97,21 @@ def _operation(operation: Operation) -> dict[str, Any]:
     if (body := body_of(operation)) is not None:
         described["requestBody"] = {
             "required": bool(body.get("required")) or body.get("type") != "object",
-            "content": {JSON: {"schema": body}},
+            "content": {JSON: {"schema": body, **_example(operation, "request")}},
         }
     return described
+
+
+def _description(operation: Operation) -> str:
+    """Return what follows the summary. Links into the manual would lead nowhere from a host."""
+    details = " ".join(operation.about.partition("\n\n")[2].split())
+    access = "Needs no token." if operation.open else f"Needs the `{operation.needs}` role."
+    return MANUAL_LINK.sub(r"\1", f"{details}\n\n{access}")
+
+
+def _example(operation: Operation, part: str) -> dict[str, Any]:
+    text = EXAMPLES.get(operation.name, {}).get(part)
+    return {"example": json.loads(text)} if text else {}
 
 
 def _problems(operation: Operation) -> list[int]:
@@ -114,6 +133,8 @@ def _response(operation: Operation, status: int) -> dict[str, Any]:
     kind = operation.content_type
     schemas = {JSON: schema_of(operation.response_type), BINARY: {**TEXT, "format": "binary"}}
     content: dict[str, Any] = {kind: {"schema": schemas.get(kind, TEXT)}}
+    if status == operation.statuses[0]:
+        content[kind] |= _example(operation, "response")
     if operation.events and status == 200:
         events = {name: schema_of(data) for name, data in operation.events.items()}
         content[EVENTS] = {"schema": TEXT, "x-events": {**events, "problem": PROBLEM}}
@@ -135,10 +156,12 @@ def _parameter(operation: Operation, field: Field) -> dict[str, Any]:
     is_segment = f"{{{field.name}}}" in operation.path
     word: Mapping[str, Any] = schema_of(Word) if field.where == "path" else {}
     default = {"default": field.default} if CAPPED in field.markers else {}
+    examples = EXAMPLES.get(operation.name, {}).get("parameters", {})
     return {
         "name": field.name,
         "in": field.where,
         "required": field.required,
         "description": field.about + (", with slashes encoded as %2F" if is_segment else ""),
         "schema": {**word, **schema_of(field.type), **default},
+        **({"example": examples[field.name]} if field.name in examples else {}),
     }

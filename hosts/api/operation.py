@@ -136,7 +136,7 @@ class Operation(Struct, dict=True):
     """False for a stream that has no use for a timeout, and so ignores an invalid one."""
 
     about: str = ""
-    """The summary in the first paragraph, and optionally more for the manual."""
+    """The summary in the first paragraph, followed by the description."""
     request: type[Struct] | None = None
     response: Any = None
     """The type of the response. Needed if the handler returns a dict of that shape."""
