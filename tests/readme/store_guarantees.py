@@ -157,24 +157,18 @@ MIXED: tuple[Mixed, ...] = (
     ),
 )
 
-LEVELS_HEAD = ("Level", "Acknowledged when", "In a minority", "Read guarantee", "Tested in")
-MIXED_HEAD = ("Writes to one key", "A linearizable read returns", "Other reads return", "Tested in")
+LEVELS_HEAD = ("Level", "Acknowledged when", "In a minority", "Read guarantee")
+MIXED_HEAD = ("Writes to one key", "A linearizable read returns", "Other reads return")
 
 
 def levels_table() -> str:
     """The table of the levels in Markdown."""
-    return _table(LEVELS_HEAD, [(*row[:-1], _files(row.checked_by)) for row in LEVELS])
+    return _table(LEVELS_HEAD, [row[:-1] for row in LEVELS])
 
 
 def mixed_table() -> str:
     """The table of mixed levels in Markdown."""
-    return _table(MIXED_HEAD, [(*row[:-1], _files(row.checked_by)) for row in MIXED])
-
-
-def _files(ids: tuple[str, ...]) -> str:
-    """List the files of these tests, without duplicates."""
-    names = dict.fromkeys(one.partition("::")[0].removesuffix(".py") for one in ids)
-    return ", ".join(f"`{name}`" for name in names)
+    return _table(MIXED_HEAD, [row[:-1] for row in MIXED])
 
 
 def _table(head: tuple[str, ...], rows: list[tuple[str, ...]]) -> str:
