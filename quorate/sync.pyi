@@ -392,9 +392,20 @@ class KV:
         timeout: float | None = None,
     ) -> Pages[Record]: ...
     def watch(
-        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
-    ) -> Watch: ...
-    def follow(self, prefix: str = "", *, timeout: float | None = None) -> Followed: ...
+        self,
+        prefix: str = "",
+        *,
+        type: builtins.type[V] | None = None,
+        after: int | None = None,
+        from_revision: int | None = None,
+    ) -> Watch[V]: ...
+    def follow(
+        self,
+        prefix: str = "",
+        *,
+        type: builtins.type[V] | None = None,
+        timeout: float | None = None,
+    ) -> Followed[V]: ...
 
 class Registry:
     def register(
@@ -454,8 +465,13 @@ class Registry:
         self, prefix: str = "", *, level: Level = "local", timeout: float | None = None
     ) -> int: ...
     def watch(
-        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
-    ) -> Watch: ...
+        self,
+        prefix: str = "",
+        *,
+        type: builtins.type[V] | None = None,
+        after: int | None = None,
+        from_revision: int | None = None,
+    ) -> Watch[V]: ...
 
 class Leases:
     def grant(
@@ -984,12 +1000,12 @@ class Pages(Generic[_T]):
     def result(self, timeout: float | None = None) -> Page[_T]: ...
     def __iter__(self) -> _Stream[_T]: ...
 
-class Watch:
+class Watch(Generic[V]):
     @property
     def cursor(self) -> int: ...
-    def __iter__(self) -> Watch: ...
-    def __next__(self) -> Event: ...
-    def next(self, timeout: float | None = None) -> Event: ...
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> Event[V]: ...
+    def next(self, timeout: float | None = None) -> Event[V]: ...
 
 class Lease:
     @property

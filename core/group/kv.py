@@ -33,7 +33,7 @@ from quorate.core.group.read_modify_write import change
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
-from quorate.core.group.watch import Watch, first_revision
+from quorate.core.group.watch import Watch, first_revision, with_type
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
@@ -42,6 +42,7 @@ from quorate.core.machine.reads import check_key_count
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
+from quorate.core.typed import V
 from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
@@ -688,12 +689,18 @@ class KV:
         return Pages(read, after)
 
     def watch(
-        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
-    ) -> Watch:
+        self,
+        prefix: str = "",
+        *,
+        type: type[V] | None = None,
+        after: int | None = None,
+        from_revision: int | None = None,
+    ) -> Watch[V]:
         """Watch every change to the keys with a prefix, in order. By default the watch starts now.
 
         Args:
             prefix: The prefix of the keys. By default all keys are watched.
+            type: The type to convert each value to. `Watch` says what happens to other values.
             after: The `cursor` of a page or of another watch to continue from.
             from_revision: The first revision to deliver.
 
@@ -704,13 +711,16 @@ class KV:
             UsageError: Both `after` and `from_revision` are given, or the revision is negative.
         """
         first = first_revision(after, from_revision)
-        return self._group.watch("kv", prefix, self._ns, first)
+        return with_type(self._group.watch("kv", prefix, self._ns, first), type)
 
-    async def follow(self, prefix: str = "", *, timeout: float | None = None) -> Followed:
+    async def follow(
+        self, prefix: str = "", *, type: type[V] | None = None, timeout: float | None = None
+    ) -> Followed[V]:
         """Load the keys with a prefix into a mapping that keeps itself up to date.
 
         Args:
             prefix: The prefix of the keys. By default all keys are loaded.
+            type: The type to convert each value to. `Followed` says what happens to other values.
             timeout: Seconds to wait for each page of keys. Defaults to the host's `timeout_s`.
 
         Returns:
@@ -724,4 +734,5 @@ class KV:
             prefix,
             lambda after, limit: self.range(prefix, after=after, limit=limit, timeout=timeout),
             lambda cursor: self.watch(prefix, after=cursor),
+            type,
         )

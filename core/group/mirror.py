@@ -16,21 +16,23 @@ from contextlib import suppress
 from copy import copy
 from typing import Any, Final
 
-from quorate.core import codec
+from quorate.core.codec import show_value
 from quorate.core.errors import (
     Compacted,
     LimitExceeded,
     QuorateError,
     Stopped,
     Unavailable,
+    UsageError,
 )
 from quorate.core.group.kv_results import Record
 from quorate.core.group.large_values import Collected
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.watch import Watch
+from quorate.core.group.watch import Watch, as_type
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import Event
 from quorate.core.pagination import Page
+from quorate.core.typed import V
 
 PAGE_KEYS: Final = 1000
 AGAIN_S: Final = 0.5
@@ -39,7 +41,8 @@ ReadPage = Callable[[str, int], Awaitable[Page[Record]]]
 
 
 class _Keeper:
-    def __init__(self, transport: GroupTransport, read: ReadPage) -> None:
+    def __init__(self, transport: GroupTransport, read: ReadPage, kind: type[Any] | None) -> None:
+        self.kind = kind
         self._transport = transport
         self._loaded_in = transport.group_changes
         self._read = read
@@ -64,7 +67,9 @@ class _Keeper:
                 limit //= 10
         self._page_ends = [page.after for page in pages if page.after is not None]
         self._page_cursors = [page.cursor for page in pages]
-        self.values = {row.key: row.value for page in pages for row in page}
+        self.values = {
+            row.key: self._converted(row.key, row.value) for page in pages for row in page
+        }
         self.cursor, self._loaded_in = pages[0].cursor, group_changes
 
     async def keep(self, prefix: str, watch: Callable[[int], Watch]) -> None:
@@ -99,22 +104,36 @@ class _Keeper:
         self._apply(events)
 
     def _apply(self, events: list[Event]) -> None:
+        # Conversion runs the program's validators, so it happens outside the lock.
+        changes = [
+            (one, one.value and self._converted(one.key, show_value(one.value, "key", one.key)))
+            for one in events
+            if one.revision >= self._page_cursors[bisect_left(self._page_ends, one.key)]
+        ]
         with self.lock:
-            for event in events:
-                if event.revision < self._page_cursors[bisect_left(self._page_ends, event.key)]:
-                    continue
+            for event, value in changes:
                 if event.value is None:
                     self.values.pop(event.key, None)
                 else:
-                    self.values[event.key] = codec.show_value(event.value, "key", event.key)
+                    self.values[event.key] = value
+
+    def _converted(self, key: str, value: object) -> object:
+        try:
+            return value if self.kind is None else as_type(value, self.kind, key)
+        except UsageError as error:  # for the readers of this key; the updates must go on
+            return copy(error)  # without the traceback, which holds the whole page
 
 
-class Followed(Mapping[str, Any]):
+class Followed(Mapping[str, V]):
     """A read-only mapping of full keys to values that keeps itself up to date.
 
     Get one from `KV.follow`, and read it from any thread without `await`. It keeps its last
     contents while the cluster is unreachable. Reading raises `Stopped` once the mapping, its host
     or its client is closed.
+
+    With `type`, reading a value that cannot be converted raises `WrongType` or `Unreadable` until
+    its key is corrected or deleted. So do `copy`, `items` and `values`. The previous value is never
+    returned in its place, and the other keys stay readable and up to date.
     """
 
     def __init__(self, keeper: _Keeper, stop: Callable[[], None]) -> None:
@@ -133,27 +152,38 @@ class Followed(Mapping[str, Any]):
             raise copy(self._keeper.ended)
         return self._keeper.values
 
-    def copy(self) -> dict[str, Any]:
+    def _checked(self, value: V) -> V:
+        if self._keeper.kind is not None and isinstance(value, UsageError):
+            raise copy(value)
+        return value
+
+    def copy(self) -> dict[str, V]:
         """Take a snapshot of the mapping.
 
         Returns:
             A new dict of all keys and values at one moment.
         """
         with self._keeper.lock:
-            return dict(self._values())
+            values = dict(self._values())
+        return {key: self._checked(value) for key, value in values.items()}
 
-    def __getitem__(self, key: str) -> Any:
+    def __getitem__(self, key: str) -> V:
         with self._keeper.lock:
-            return self._values()[key]
+            return self._checked(self._values()[key])
+
+    def __contains__(self, key: object) -> bool:
+        with self._keeper.lock:
+            return key in self._values()
 
     def __len__(self) -> int:
         with self._keeper.lock:
             return len(self._values())
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self.copy())
+        with self._keeper.lock:
+            return iter(list(self._values()))
 
-    def items(self) -> ItemsView[str, Any]:
+    def items(self) -> ItemsView[str, V]:
         """Take a snapshot of the keys and values.
 
         Returns:
@@ -161,7 +191,7 @@ class Followed(Mapping[str, Any]):
         """
         return self.copy().items()
 
-    def values(self) -> ValuesView[Any]:
+    def values(self) -> ValuesView[V]:
         """Take a snapshot of the values.
 
         Returns:
@@ -176,10 +206,14 @@ class Followed(Mapping[str, Any]):
 
 
 async def follow(
-    transport: GroupTransport, prefix: str, read: ReadPage, watch: Callable[[int], Watch]
-) -> Followed:
+    transport: GroupTransport,
+    prefix: str,
+    read: ReadPage,
+    watch: Callable[[int], Watch],
+    kind: type[V] | None = None,
+) -> Followed[V]:
     """Load the keys with a prefix, and keep them up to date with `watch(cursor)`."""
-    keeper = _Keeper(transport, read)
+    keeper = _Keeper(transport, read, kind)
     await keeper.load()
     task = transport.own_loop.create_task(keeper.keep(prefix, watch), "kv.follow")
 

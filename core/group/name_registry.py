@@ -13,13 +13,14 @@ from quorate.core.errors import UsageError
 from quorate.core.group.kv import Level
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.watch import Watch, first_revision
+from quorate.core.group.watch import Watch, first_revision, with_type
 from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Command, Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry
+from quorate.core.typed import V
 from quorate.core.value_checks import check_text
 
 LIST_NAMES_MAX = 10_000
@@ -308,12 +309,18 @@ class Registry:
         return await self._group.read(level, timeout, Machine.names_count, prefix)
 
     def watch(
-        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
-    ) -> Watch:
+        self,
+        prefix: str = "",
+        *,
+        type: type[V] | None = None,
+        after: int | None = None,
+        from_revision: int | None = None,
+    ) -> Watch[V]:
         """Watch every change to the names with a prefix, in order. By default the watch starts now.
 
         Args:
             prefix: The prefix of the names. By default all names are watched.
+            type: The type to convert each value to. `Watch` says what happens to other values.
             after: The `cursor` of a page or of another watch to continue from.
             from_revision: The first revision to deliver.
 
@@ -323,4 +330,6 @@ class Registry:
         Raises:
             UsageError: Both `after` and `from_revision` are given, or the revision is negative.
         """
-        return self._group.watch("name", prefix, None, first_revision(after, from_revision))
+        return with_type(
+            self._group.watch("name", prefix, None, first_revision(after, from_revision)), type
+        )

@@ -7,10 +7,10 @@ history raises `Compacted`.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Generic, NamedTuple, Protocol, Self
 
-from quorate.core import codec
-from quorate.core.errors import QuorateError, Stopped, UsageError
+from quorate.core import codec, typed
+from quorate.core.errors import QuorateError, Stopped, Unreadable, UsageError
 from quorate.core.group.history_reader import SharedHistory, cost_of
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.subscriptions import Subscription, Subscriptions
@@ -18,10 +18,11 @@ from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
+from quorate.core.typed import V
 from quorate.core.value_checks import check_text
 
 
-class Event(NamedTuple):
+class Event(NamedTuple, Generic[V]):
     """One change delivered by a `Watch`.
 
     Attributes:
@@ -40,11 +41,11 @@ class Event(NamedTuple):
     agents include `started`, `moved`, `updated` and `stopped`.
     """
     key: str
-    value: Any
+    value: V | None
     """The new value, or an agent's host.
 
-    It is None after a deletion, and an `Unreadable` error if this host cannot decode it, or if it
-    is a large value that was replaced more than 30 seconds ago.
+    It is None after a deletion. In a watch without `type`, it is an `Unreadable` error if this host
+    cannot decode it, or if it is a large value that was replaced more than 30 seconds ago.
     """
     version: int
     """A key's version, a name's or agent's epoch, a lock's token, or an election's term."""
@@ -72,7 +73,20 @@ def first_revision(after: int | None, from_revision: int | None) -> int | None:
     return from_revision if after is None else after
 
 
-class Watch:
+def as_type(value: object, kind: type[V], key: str) -> V:
+    """Convert a result of `codec.show_value`. Raises `WrongType`, `Unreadable`."""
+    if isinstance(value, Unreadable):
+        raise value
+    return typed.read(value, kind, f"the value of {key!r}")
+
+
+def with_type(watch: Watch, kind: type[V] | None) -> Watch[V]:
+    """Make a new watch convert its values, unless `kind` is None."""
+    watch._kind = kind  # pyright: ignore[reportPrivateUsage]
+    return watch
+
+
+class Watch(Generic[V]):
     """An async iterator of `Event` that delivers changes in order and without gaps.
 
     Stop by leaving the loop; there is nothing to close. To resume later, pass `cursor` to a new
@@ -80,7 +94,8 @@ class Watch:
     that whole revision again.
 
     Iteration raises `Compacted` if the history is no longer available, and `Stopped` when the host
-    stops.
+    stops. With `type`, it raises `WrongType` or `Unreadable` in place of an event whose value
+    cannot be converted. Iterating over the same watch again continues with the next event.
 
     Example:
         ```python
@@ -113,6 +128,7 @@ class Watch:
             raise UsageError(f"from_revision must be 0 or more, not {from_revision!r}")
         check_text(prefix, "a prefix")
         self._waiting: Subscription | None = None
+        self._kind: type[V] | None = None
         self._skip = len(space) + 1
         self._next = now + 1 if from_revision is None else from_revision
         self._page: list[records.Event] = []
@@ -126,10 +142,10 @@ class Watch:
             return self._page[self._at].revision
         return self._next if self._waiting is None else self._seen(self._waiting)
 
-    def __aiter__(self) -> Watch:
+    def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Event:
+    async def __anext__(self) -> Event[V]:
         while self._at >= len(self._page):
             await self._fill()
         event = self._page[self._at]
@@ -189,12 +205,15 @@ class Watch:
             notification.events[0].revision if notification.events else notification.following,
         )
 
-    def _decoded(self, event: records.Event) -> Event:
+    def _decoded(self, event: records.Event) -> Event[V]:
+        value = codec.show_value(event.value, event.kind, event.key) if event.value else None
+        if event.value and self._kind is not None:
+            value = as_type(value, self._kind, event.key)
         return Event(
             event.revision,
             event.kind[self._skip :],
             event.key,
-            codec.show_value(event.value, event.kind, event.key) if event.value else None,
+            value,
             event.version,
             event.lease,
             event.ns,

@@ -82,7 +82,7 @@ def native(annotation: Any) -> Read:
     def read(value: Any, memo: Memo) -> Any:
         try:
             return msgspec.convert(value, annotation, builtin_types=_KEPT, dec_hook=read_pydantic)
-        except (msgspec.ValidationError, TypeError) as error:
+        except Exception as error:  # a Struct's `__post_init__` is the program's own code
             reason, _, path = str(error).partition(" - at `$")
             raise Mismatch(reason, path.removesuffix("`")) from error
 

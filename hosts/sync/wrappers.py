@@ -257,6 +257,9 @@ class _Copy(Mapping[str, Any], Handle):
     def __getitem__(self, key: str) -> Any:
         return self._here()[1][key]
 
+    def __contains__(self, key: object) -> bool:
+        return key in self._here()[1]
+
     def __iter__(self) -> Iterator[str]:
         return iter(self._here()[1])
 

@@ -3,6 +3,7 @@
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -51,6 +52,34 @@ def test_keys_lists_watches_and_copies(either):
     assert refused.value.present == 1
     store.pn_counter("n").increment(2)
     assert list(store.keys(limit=1)) == ["k", "n"]
+
+
+def test_typed_watches_and_copies_report_a_wrong_value_and_continue(either):
+    cluster, name = either
+    kv = cluster.kv.namespace(f"typed-{name}")
+    kv.put("a", Item("tea", 1))
+    copy, changes = kv.follow(type=Item), kv.watch(type=Item)
+    assert copy == {"a": Item("tea", 1)}
+    kv.put("a", "tea")
+    kv.put("b", Item("jam", 2))
+    wait_for(lambda: "b" in copy, "the write after the wrong value")
+    for mapping in (copy, kv.follow(type=Item)):
+        assert "a" in mapping and list(mapping) == ["a", "b"] and mapping["b"] == Item("jam", 2)
+        for read in (partial(mapping.get, "a"), mapping.copy, mapping.items, mapping.values):
+            with pytest.raises(quorate.WrongType, match="'a' is not a valid Item"):
+                read()
+    kv.put("a", Item("tea", 3))
+    kv.delete("b")
+    wait_for(lambda: "b" not in copy, "the deletion")
+    assert copy == {"a": Item("tea", 3)}
+    with pytest.raises(quorate.WrongType, match="'a' is not a valid Item"):
+        changes.next(60)
+    assert [changes.next(60).value for _ in range(3)] == [Item("jam", 2), Item("tea", 3), None]
+
+    names = cluster.registry.watch(f"typed-{name}", type=Item)
+    cluster.registry.register(f"typed-{name}", Item("tea", 1))
+    cluster.registry.unregister(f"typed-{name}")
+    assert [names.next(60).value for _ in range(2)] == [Item("tea", 1), None]
 
 
 def test_agents_streams_and_runs(either):

@@ -2,6 +2,7 @@
 
 import asyncio
 
+import msgspec
 import pytest
 
 import quorate
@@ -92,3 +93,23 @@ async def test_a_copy_that_nobody_holds_costs_nothing(cluster, a, b):
     await a.kv.follow()
     await pause(0.1)
     assert not [task for task in asyncio.all_tasks() if task.get_name() == "kv.follow"]
+
+
+class Plan(msgspec.Struct):
+    name: str
+
+    def __post_init__(self):
+        if self.name != "free":
+            raise KeyError(self.name)
+
+
+@on_three
+async def test_no_error_of_a_validator_stops_a_typed_copy(cluster, a, b):
+    copy = await b.kv.follow(type=Plan)
+    for key, value in {"rejected": {"name": "?"}, "none": None, "good": {"name": "free"}}.items():
+        await a.kv.put(key, value)
+    await pause(1)
+    assert copy["good"] == Plan("free")
+    for key in ("rejected", "none"):
+        with pytest.raises(quorate.WrongType):
+            copy.get(key)
