@@ -42,6 +42,7 @@ from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedS
 from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.health.diagnosis import Health, health_of
+from quorate.hosts.model.log_context import label_log_records
 from quorate.hosts.queues.queue import Queue
 
 GIVE_UP_S: Final = 2.0
@@ -115,6 +116,7 @@ def connect(
 
 class _Components:
     def __init__(self, link: ClusterLink, ttl_s: float) -> None:
+        label_log_records()
         self.link = link
         transport = self.transport = RemoteTransport(link)
         self.kv = KV(transport)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tests.tidy.source import ROOT
 
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
-WALKTHROUGHS = (ROOT / "docs/guide/tutorial.md", ROOT / "docs/guide/web-frameworks.md")
+WALKTHROUGHS = [ROOT / f"docs/guide/{name}.md" for name in ("tutorial", "web-frameworks", "logs")]
 """Pages whose files and commands run together as real processes, in `test_walkthroughs.py`."""
 
 

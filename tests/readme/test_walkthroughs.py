@@ -1,4 +1,4 @@
-"""Follows the tutorial and the web guide as a reader would: saves the files, types the commands.
+"""Follows each walkthrough as a reader would: saves the files, types the commands.
 
 Only the port numbers differ from the page, so that the test can run beside other clusters.
 """
@@ -20,7 +20,7 @@ from tests.readme.pages import WALKTHROUGHS, blocks, page_id
 
 pytestmark = pytest.mark.processes
 
-PORT = re.compile(r"\b(?:7[45]|80)0[123]\b")
+PORT = re.compile(r"\b(?:(?:7[45]|80)0[123]|4318)\b")
 TIMEOUT_S = 300
 
 
@@ -63,7 +63,7 @@ def test_a_walkthrough_works_as_printed(page: Path, tmp_path: Path) -> None:
     shown = output.read_text(encoding="utf-8")
     logs = "".join(log.read_text(encoding="utf-8") for log in tmp_path.glob("*.log"))
     assert code == 0, shown + logs
-    results = re.findall(r"^(?:order|visit) .*\n", with_any_survivor(shown), flags=re.MULTILINE)
+    results = re.findall(r"^(?:order|visit)[ -].*\n", with_any_survivor(shown), flags=re.MULTILINE)
     assert "".join(results) == "".join(block.text for block in blocks(page, "text")), shown
     if page.stem == "tutorial":
         assert re.search(r"\bleader a\b", shown), "the host that is killed must be the leader"
