@@ -15,7 +15,7 @@ SLOWEST := --durations 30
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs mermaid screenshot test test-quick test-python test-replay test-frameworks test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-python test-replay test-frameworks test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -77,18 +77,8 @@ check-types:
 check-rules:
 	$(PY) -m pytest tests/tidy
 
-docs: $(READY) ## build the manual and the API reference into build/site, offline
+docs: $(READY) ## build the manual and the API reference into build/site
 	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
-
-MERMAID_VERSION := 11.16.0
-MERMAID_SHA256 := 74d7c46dabca328c2294733910a8aa1ed0c37451776e8d5295da38a2b758fb9b
-mermaid: $(READY) ## download Mermaid once, so that make docs renders diagrams (needs npm)
-	mkdir -p build/mermaid .bin
-	cd build/mermaid && npm pack --silent mermaid@$(MERMAID_VERSION) && \
-		tar xzf mermaid-$(MERMAID_VERSION).tgz package/dist/mermaid.min.js
-	$(PY) -c 'import hashlib, sys; sys.exit(hashlib.sha256(sys.stdin.buffer.read()).hexdigest() != "$(MERMAID_SHA256)")' \
-		< build/mermaid/package/dist/mermaid.min.js
-	cp build/mermaid/package/dist/mermaid.min.js .bin/
 
 screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Chromium, 15 minutes)
 	$(PY) docs/tools/screenshot.py
@@ -117,7 +107,7 @@ bench-guard: $(READY) ## check that writes, jobs, steps and tasks need no more w
 stub: $(READY) ## regenerate quorate/sync.pyi after changing the host or client API
 	$(PY) -m tests.hosts.sync.stub
 
-reference: $(READY) ## regenerate the manual's tables of operations and commands
+reference: $(READY) ## regenerate the manual's tables of operations, commands and metrics
 	$(PY) -m tests.readme.reference
 
 lock: ## upgrade the dependencies in requirements.lock

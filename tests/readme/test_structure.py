@@ -1,0 +1,34 @@
+"""The guides stay short, and each kind of page has only what belongs there."""
+
+import re
+
+import pytest
+
+from tests.readme.pages import PAGES, page_id
+
+pytestmark = [pytest.mark.processes, pytest.mark.quick]
+
+GUIDES = [page for page in PAGES if page.parent.name == "guide"]
+EARLIER_RELEASE = re.compile(
+    r"78b4aa7|c28c9a2|faa06acc|\b(?:earlier|older|previous|former)\s+releases?\b", re.IGNORECASE
+)
+
+
+def test_the_guides_can_be_read_in_an_afternoon():
+    words = {page.name: len(page.read_text().split()) for page in GUIDES}
+    assert sum(words.values()) <= 40_000
+    assert not {name: count for name, count in words.items() if count > 1_750}
+
+
+@pytest.mark.parametrize("page", [p for p in GUIDES if p.stem != "comparison"], ids=page_id)
+def test_a_guide_begins_with_an_example_and_says_what_can_go_wrong(page):
+    text = page.read_text()
+    assert len(text.partition("```")[0].split()) < 300
+    assert "\n## What can go wrong\n" in text
+    assert "](../reference/" in text
+    assert not re.findall(r"`[\w/]*/test_\w+", text), "test names belong in docs/internals"
+
+
+def test_only_the_upgrade_guide_and_the_formats_mention_earlier_releases():
+    mentions = {page_id(page) for page in PAGES if EARLIER_RELEASE.search(page.read_text())}
+    assert mentions == {"guide-upgrades", "internals-formats"}
