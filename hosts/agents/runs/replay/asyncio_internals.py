@@ -7,12 +7,12 @@ its callers. No Python release promises to keep the names that it finds there.
 from __future__ import annotations
 
 import asyncio
-import inspect
 import sys
 from asyncio import tasks, timeouts
 from collections.abc import Callable
 from contextlib import closing
 from functools import cache, partial
+from inspect import iscoroutine, unwrap
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
@@ -37,6 +37,8 @@ ERROR: Final = "_exception"
 """The attribute of a future that holds its exception. Reading it does not retrieve that."""
 OUTER: Final = "outer"
 """The variable in which `gather` and `shield` share their own future with their callbacks."""
+COLLECTS: Final = "return_exceptions"
+"""The variable that tells the callback of `gather` to collect errors as results."""
 EXPIRED_WAIT: Final = "_cancel_and_wait"
 """The function in which a `wait_for` without time waits for the task that it has cancelled."""
 WRAPPERS: Final = {"wait_for": "fut", EXPIRED_WAIT: "fut", "shield": "inner"}
@@ -69,7 +71,7 @@ def _trace(call: Callable[[Any], Any]) -> set[tuple[str, ...]]:
     shadowed = {name: attributes[name] for name in methods if name in attributes}
     attributes.update({name: partial(record, name, getattr(loop, name)) for name in methods})
     try:
-        if inspect.iscoroutine(coroutine := call(asyncio.Future(loop=loop))):
+        if iscoroutine(coroutine := call(asyncio.Future(loop=loop))):
             coroutine.send(None)
             coroutine.close()
     finally:
@@ -106,6 +108,8 @@ def check_asyncio() -> None:
         "timeout(0)": ("call_soon", TIMEOUTS) in _trace(partial(_wait_within, 0)),
         "as_completed": ("create_task", AS_COMPLETED, FUTURES) in _trace(_start_as_completed),
         "gather": hasattr(tasks.gather(asyncio.Future[None]()), GATHERED),
+        "gather's callback": {OUTER, COLLECTS} <= set(unwrap(tasks.gather).__code__.co_cellvars),
+        "shield's callback": OUTER in unwrap(tasks.shield).__code__.co_cellvars,
         "Future": hasattr(asyncio.Future, UNRETRIEVED) and hasattr(asyncio.Future, ERROR),
     }
     if changed := [f"asyncio.{name}" for name, is_true in holds.items() if not is_true]:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from quorate.hosts.agents.runs.replay.asyncio_internals import ERROR, OUTER, TASKS, UNRETRIEVED
+from quorate.hosts.agents.runs.replay import asyncio_internals as internals
 from quorate.hosts.agents.runs.replay.stack_inspection import module_of
 
 
@@ -46,9 +46,9 @@ class TaskFailures:
 
         def is_undelivered(future: asyncio.Future[Any]) -> bool:
             # Code that handles the error of a `gather` has handled it for all of its tasks.
-            return getattr(future, UNRETRIEVED) and all(
+            return getattr(future, internals.UNRETRIEVED) and all(
                 is_undelivered(outer)
-                or (getattr(outer, ERROR) and not causes.isdisjoint(self._rows.get(outer, ())))
+                or (getattr(outer, internals.ERROR) and causes & self._rows.get(outer, set()))
                 for outer in self._postponed.get(future, ())
             )
 
@@ -65,7 +65,7 @@ class TaskFailures:
 
     def _exception(self, future: asyncio.Future[Any]) -> BaseException | None:
         if (outer := self._watch_outer(future)) and self._postpone_mark(future, outer):
-            return getattr(future, ERROR)
+            return getattr(future, internals.ERROR)
         return type(future).exception(future)
 
     def _cancel(self, future: asyncio.Future[Any], msg: object = None) -> bool:
@@ -81,10 +81,10 @@ class TaskFailures:
         Returns that future, unless it collects errors and so delivers them.
         """
         caller = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
-        outer = caller.f_locals.get(OUTER) if module_of(caller) == TASKS else None
-        if outer is not None and not outer.done():
+        variables = caller.f_locals if module_of(caller) == internals.TASKS else {}
+        if (outer := variables.get(internals.OUTER)) is not None and not outer.done():
             self.watch(outer, self._rows.get(future, set()))
-        return None if outer is None or caller.f_locals.get("return_exceptions") else outer
+        return None if variables.get(internals.COLLECTS) else outer
 
     def _postpone_mark(self, future: asyncio.Future[Any], *outers: asyncio.Future[Any]) -> bool:
         if self._is_closed or not future.done() or not self._rows.get(future):
@@ -94,4 +94,4 @@ class TaskFailures:
 
 
 def _mark_retrieved(future: asyncio.Future[Any]) -> None:
-    setattr(future, UNRETRIEVED, False)
+    setattr(future, internals.UNRETRIEVED, False)

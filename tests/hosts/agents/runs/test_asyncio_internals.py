@@ -36,7 +36,9 @@ def test_the_check_passes_and_restores_the_loop(run):
     run(main())
 
 
-@pytest.mark.parametrize("name", ["SLEEP", "WAIT", "AS_COMPLETED", "FUTURES", "GATHERED"])
+@pytest.mark.parametrize(
+    "name", ["SLEEP", "WAIT", "AS_COMPLETED", "FUTURES", "GATHERED", "ERROR", "OUTER", "COLLECTS"]
+)
 async def test_a_changed_name_is_detected(name, monkeypatch):
     monkeypatch.setattr(asyncio_internals, name, "renamed")
     with pytest.raises(quorate.UsageError, match="cannot be replayed on Python"):
