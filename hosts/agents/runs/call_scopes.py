@@ -140,7 +140,6 @@ class StepScope:
             awaited=awaited,
             delay_s=child.delay_s,
             generation=self.children.journal.run.generation,
-            moved_to=child.moved_to,
         )
         await self.children.start(name, link, child)
         id_ = (self.children.link(name) or link).child
@@ -209,7 +208,7 @@ class BodyScope:
         """The names of the earlier jobs and messages that no call has matched yet, by content."""
         self._started_before_retry: dict[str, dict[str, None]] = {}
         """The same for children."""
-        self._moved_to: dict[str, str] = {}
+        self.moved_to: dict[str, str] = {}
         """`Link.moved_to` since the last `retry()`, by the name of the link."""
         for name in sorted(name.removeprefix(LINK) for name in rows if name.startswith(LINK)):
             if (link := self._link(name)) is not None and link.step == name:
@@ -218,14 +217,14 @@ class BodyScope:
                 if link.retries == run.retries and not is_inherited:
                     unmatched.add(name)
                     if link.moved_to:
-                        self._moved_to[name] = link.moved_to
+                        self.moved_to[name] = link.moved_to
                 elif link.child and not is_inherited:
                     self._started_before_retry.setdefault(link.content, {})[name] = None
                 if link.child:
                     self._recorded_methods.add(name.partition("#")[0])
                 elif link.retries < run.retries:
                     self._sent_before_retry.setdefault(link.content, []).append(name)
-        self._moved_links = {position: name for name, position in self._moved_to.items()}
+        self._moved_by_position = {position: name for name, position in self.moved_to.items()}
 
     @property
     def is_running(self) -> bool:
@@ -271,7 +270,7 @@ class BodyScope:
         if earlier := self._sent_before_retry.get(content):
             return earlier.pop()
         if self._run.retries:
-            name = self._moved_links.get(name) or self._name_after_retry(name, content)
+            name = self._moved_by_position.get(name) or self._name_after_retry(name, content)
         link = self._link(name)
         if link is not None and link.content in self._unmatched:
             self._unmatched[link.content].discard(name)
@@ -283,7 +282,7 @@ class BodyScope:
         """Match a call with the link at its position, or else with an earlier child like it."""
         name = position
         while (link := self._link(name)) is not None:
-            if name not in self._moved_to:
+            if name not in self.moved_to:
                 if link.retries == self._run.retries:
                     return name
                 # A call that has finished does not stand for one with other content.
@@ -293,7 +292,7 @@ class BodyScope:
         earlier = self._started_before_retry.get(content)
         if earlier and name not in earlier:  # as when another worker of a pool makes the call
             name = earlier.popitem()[0]
-            self._moved_to[name] = position
+            self.moved_to[name] = position
         elif link is not None:
             self._started_before_retry.get(link.content, {}).pop(name, None)
         return name
@@ -359,7 +358,6 @@ class BodyScope:
 
     async def start(self, name: str, child: Child) -> str:
         self._check_position(name, child.content, is_child=True)
-        child = child._replace(moved_to=self._moved_to.get(name, ""))
         id_ = await self._step(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
@@ -372,7 +370,6 @@ class BodyScope:
 
     async def call(self, name: str, child: Child) -> Any:
         self._check_position(name, child.content, is_child=True)
-        child = child._replace(moved_to=self._moved_to.get(name, ""))
         try:
             return await self._step(name, lambda step: step.call(name, child))
         except asyncio.CancelledError:

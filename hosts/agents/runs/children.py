@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from contextvars import Context
 from functools import cached_property, partial
@@ -79,8 +79,6 @@ class Child(NamedTuple):
     delay_s: float = 0.0
     key: str = ""
     key_limit_runs: int = 0
-    moved_to: str = ""
-    """See `Link.moved_to`."""
 
 
 class Children:
@@ -95,6 +93,8 @@ class Children:
         self._runs = activation.host.services.runs
         self.pending: dict[str, asyncio.Task[None]] = {}
         """The last unfinished operation on each link."""
+        self.moved_to: Mapping[str, str] = {}
+        """`BodyScope.moved_to`, which grows as the body makes its calls."""
 
     @property
     def is_supported(self) -> bool:
@@ -201,7 +201,7 @@ class Children:
 
     def resume(self, name: str, link: Link, call: Child) -> None:
         """Retry a child if it has failed, although the step that started it is not repeated."""
-        link = link._replace(retries=self.journal.run.retries, moved_to=call.moved_to)
+        link = link._replace(retries=self.journal.run.retries)
         self._enqueue(name, partial(self._try_start, name, link, call))
 
     async def resume_started(self) -> None:
@@ -237,8 +237,8 @@ class Children:
             self._runs.check_same(link.child, child, link.agent, call.method)
         if child is not None and not self._is_mine(link.child, child):
             link = link._replace(detached=True)
-        row = link._replace(at_ms=self.journal.now_ms()).row()
-        put = commands.put(step_key(parent, LINK + name), stamped(row.encode()), ns=STEPS)
+        link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
+        put = commands.put(step_key(parent, LINK + name), stamped(link.row().encode()), ns=STEPS)
         # A proposal that is delayed must not start a child after the parent has failed.
         revision = find_run(self._group, parent)[0].mod_revision
         same = [commands.compare(parent, "mod", "=", revision, ns=RUNS)]

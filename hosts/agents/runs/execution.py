@@ -224,6 +224,7 @@ class RunExecution:
         executor.sequencer = body.sequencer
         if live is not None:
             body.calls.children = self._work.children
+            self._work.children.moved_to = body.calls.moved_to
             if run.retries and not run.cancelled:
                 await self._work.children.resume_started()
             body.events = partial(self._open_events, copy_context())

@@ -1,6 +1,7 @@
 """After `retry()`, a call finds its child even if another task makes it."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -9,6 +10,7 @@ from quorate.hosts.agents.runs.call_scopes import BodyScope
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
+    HERE,
     awaited,
     by_name,
     children_of,
@@ -76,6 +78,32 @@ async def retry_with(plans, call):
 )
 async def test_each_child_runs_once(plans, call):
     await retry_with(plans, call)
+
+
+@pytest.mark.parametrize("call", [awaited, started])
+@pytest.mark.parametrize(
+    "plans",
+    [[["b", ""], ["cb", ""]], [["b", "a"], ["c", "ab"]], [["b", ""], ["c", "b"], ["b", "dc"]]],
+    ids=str,
+)
+async def test_a_request_id_keeps_new_work_out_of_a_failed_child(plans, call):
+    async def with_id(agent, worker, label):
+        return await call(agent, worker.options(request_id=f"work {label}"), label)
+
+    await retry_with(plans, with_id)
+
+
+async def test_a_moved_child_that_a_step_retries_is_found_by_replays():
+    async def wait(id_):
+        return await HERE["runs"].get(id_)
+
+    async def awaited_again_in_step(agent, worker, label):
+        child = await agent.agents.runs.start(worker.work(label))
+        with suppress(quorate.QuorateError):
+            await child  # the error is handled, so only the step retries the child
+        return await quorate.step(f"wait {label}", wait, child.id)
+
+    await retry_with([["b", ""], ["", "b"]], awaited_again_in_step)
 
 
 async def test_matching_by_position_alone_is_noticed(monkeypatch):
