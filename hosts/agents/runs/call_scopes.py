@@ -285,8 +285,10 @@ class BodyScope:
             if name not in self.moved_to:
                 if link.retries == self._run.retries:
                     return name
-                # A call that has finished does not stand for one with other content.
-                if link.child and (link.content == content or not self._body.is_recorded(name)):
+                # Only a child that is retried can take other arguments.
+                is_resumable = self.children is not None and self.children.is_resumable(link)
+                is_retried = is_resumable and not self._body.is_recorded(name)
+                if link.child and (link.content == content or is_retried):
                     break
             name += "+"
         earlier = self._started_before_retry.get(content)

@@ -7,6 +7,7 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.children import Children
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
@@ -104,6 +105,36 @@ async def test_a_moved_child_that_a_step_retries_is_found_by_replays():
         return await quorate.step(f"wait {label}", wait, child.id)
 
     await retry_with([["b", ""], ["", "b"]], awaited_again_in_step)
+
+
+@pytest.mark.parametrize(("detached", "seconds"), [(True, 2), (True, 20), (False, 2)])
+async def test_other_arguments_never_get_an_earlier_childs_result(detached, seconds, monkeypatch):
+    labels = iter("ac")
+
+    async def next_label():
+        return next(labels)
+
+    async def check():
+        await quorate.sleep(1)
+        await quorate.step("check", note, "check")
+
+    async def body(agent, worker):
+        label = await quorate.step("plan", next_label, undo=nothing)
+        call = worker.options(detached=detached).work(label, seconds)
+        result, _ = await asyncio.gather(call, check())
+        await quorate.sleep(5)
+        return result
+
+    # An attached child can finish before its cancellation arrives.
+    monkeypatch.setattr(Children, "cancel", lambda *_: None)
+    FAILING["check"] = 1
+    async with family(body) as (_, host, run):
+        assert await ended(run) == "failed"
+        await pause(5)
+        await run.retry()
+        await replay(host, 4)
+        assert await run == "c"
+        assert EVENTS.count("begin c") == 1
 
 
 async def test_matching_by_position_alone_is_noticed(monkeypatch):
