@@ -36,7 +36,7 @@ def section(page: str, title: str) -> str:
     ("page", "title", "parser"),
     [
         ("reference/command-line.md", "", build()),
-        ("internals/chaos-tests.md", "Commands", words_of_chaos.build()),
+        ("reference/experiments.md", "Commands", words_of_chaos.build()),
         ("reference/benchmarks.md", "Commands", words_of_bench()),
     ],
     ids=["quorate", "quorate chaos", "quorate bench"],
@@ -54,8 +54,8 @@ def test_every_command_is_there_with_its_options(page: str, title: str, parser: 
 @pytest.mark.parametrize(
     ("page", "title", "there"),
     [
-        ("internals/chaos-tests.md", "Workloads", WORKLOADS),
-        ("internals/chaos-tests.md", "Faults", FAULTS),
+        ("reference/experiments.md", "Workloads", WORKLOADS),
+        ("reference/experiments.md", "Faults", FAULTS),
         ("reference/history-checkers.md", "Models", MODELS),
         ("internals/simulation.md", "Subjects", SUBJECTS),
         ("reference/benchmarks.md", "List of benchmarks", QUESTIONS),
@@ -71,9 +71,7 @@ def test_a_table_of_choices_lists_exactly_those_that_exist(
 
 
 def test_every_option_of_virtual_time_is_there() -> None:
-    page = section(
-        "internals/simulation.md", ""
-    )  # the options that begin with --quorate are pytest's
+    page = section("reference/testing.md", "")  # the options that begin with --quorate are pytest's
     rows = re.findall(r"^\| (`--(?!quorate).+?) \|", page, flags=re.MULTILINE)
     documented = set(re.findall(r"--[a-z-]+", " ".join(rows))) - EVERYWHERE
     (there,) = [one for one in commands(words_of_chaos.build()) if one.words == "virtual"]

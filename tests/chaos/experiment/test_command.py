@@ -106,9 +106,10 @@ def test_expectations_are_unknown_after_an_early_end(capsys: Output) -> None:
 
 
 @SOAK
-def test_the_experiment_of_the_manual_holds(capsys: Output) -> None:
+@pytest.mark.parametrize("name", ["leader-kill.toml", "slow-disk.toml"])
+def test_the_experiment_of_the_manual_holds(name: str, capsys: Output) -> None:
     page = (ROOT / "docs/guide/experiments.md").read_text(encoding="utf-8")
-    Path("mine.toml").write_text(page.split("```toml")[1].split("```")[0])
+    Path("mine.toml").write_text(page.partition(name)[2].split("```toml")[1].split("```")[0])
     assert main(["run", "mine.toml", "--virtual"]) == 0, capsys.readouterr().out
 
 
@@ -135,7 +136,8 @@ def test_wrong_usage_starts_nothing(words: str, text: str, capsys: Output) -> No
 
 
 def test_the_manual_and_the_command_list_every_example(capsys: Output) -> None:
-    page = (ROOT / "docs/guide/experiments.md").read_text(encoding="utf-8")
-    documented = re.findall(r"^\| `([a-z-]+)` \|", page.partition("## Examples")[2], re.MULTILINE)
+    page = (ROOT / "docs/reference/experiments.md").read_text(encoding="utf-8")
+    section = page.partition("## Examples")[2].partition("\n## ")[0]
+    documented = re.findall(r"^\| `([a-z-]+)` \|", section, re.MULTILINE)
     assert main(["example"]) == 0
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == sorted(documented)

@@ -52,8 +52,8 @@ def test_the_table_has_every_option_of_the_installed_celery():
     assert not {*settings, *names, *virtual.Channel.from_transport_options} - known
 
 
-def test_the_guide_names_every_refused_option():
-    names = set(re.findall(r"`(\w+)", (ROOT / "docs/guide/celery.md").read_text()))
+def test_the_reference_names_every_refused_option():
+    names = set(re.findall(r"`(\w+)", (ROOT / "docs/reference/celery.md").read_text()))
     assert options.ADVICE.keys() <= names
 
 
