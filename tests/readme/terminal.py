@@ -58,6 +58,8 @@ class Terminal:
                 return command not in ELSEWHERE
             case ["curl", *_]:
                 return "https:" not in line
+            case ["export", assignment, *_]:
+                return assignment.startswith(("QUORATE_ADMIN=", "QUORATE_CA=", "QUORATE_TOKEN="))
             case _:
                 return False
 
@@ -65,6 +67,11 @@ class Terminal:
         """Run one line and return its exit code."""
         here = ADDRESS.sub(lambda found: self._place(found[0]), line)
         words = shlex.split(os.path.expandvars(here), comments=True)
+        if words[0] == "export":
+            name = words[1].partition("=")[0]
+            script = f'{here}\nprintf %s "${name}"'
+            os.environ[name] = subprocess.check_output(["sh", "-c", script], text=True)
+            return 0
         if words[0] == "curl":
             return subprocess.run(["curl", "-sS", "--fail", *words[1:]], check=False).returncode
         if words[:2] == ["quorate", "host"]:
@@ -99,7 +106,7 @@ class Terminal:
         if not values.get("join"):
             for host in together:
                 self._do(host.ready(30))
-        if together[0].admin_address:
+        if together[0].admin_address and not values.get("join"):
             scheme = "https://" if "admin_tls" in values else ""
             os.environ["QUORATE_ADMIN"] = scheme + together[0].admin_address
 
@@ -121,6 +128,6 @@ def _of(peer: str, example_host: str, values: dict[str, Any]) -> dict[str, Any]:
     if "tls" in values:
         files: dict[str, str] = values["tls"]
         its["tls"] = {
-            name: re.sub(rf"^{example_host}\.", f"{peer}.", file) for name, file in files.items()
+            name: re.sub(rf"\b{example_host}\.", f"{peer}.", file) for name, file in files.items()
         }
     return its

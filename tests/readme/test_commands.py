@@ -58,6 +58,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.setattr(sys, "stdin", Yes())
     for name in ("QUORATE_ADMIN", "QUORATE_TOKEN"):
         monkeypatch.setenv(name, SECRET)
+    monkeypatch.setenv("QUORATE_CA", "")  # counts as unset, and undoes a page's `export`
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "carts.py").write_text(CART)
     for file in ("cluster.secret", "admin.token"):
