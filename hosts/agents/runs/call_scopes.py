@@ -288,6 +288,7 @@ class BodyScope:
                 # Only a child that is retried can take other arguments.
                 is_resumable = self.children is not None and self.children.is_resumable(link)
                 is_retried = is_resumable and not self._body.is_recorded(name)
+                is_retried &= _recipient(link.content) == _recipient(content)
                 if link.child and (link.content == content or is_retried):
                     break
             name += "+"

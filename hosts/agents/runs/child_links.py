@@ -79,7 +79,8 @@ def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:
 
 def described_children(machine: Machine, id_: str) -> list[str]:
     """Return the IDs of the children that the description of a run lists."""
-    return [link.child for _, link in islice(links_of(machine, id_), DESCRIBED_CHILD_RUNS_MAX)]
+    links = islice(links_of(machine, id_), DESCRIBED_CHILD_RUNS_MAX)
+    return list(dict.fromkeys(link.child for _, link in links))  # calls may share a request ID
 
 
 def open_children(machine: Machine, id_: str) -> dict[str, Link]:

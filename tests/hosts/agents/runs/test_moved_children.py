@@ -12,6 +12,7 @@ from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
     HERE,
+    Worker,
     awaited,
     by_name,
     children_of,
@@ -94,6 +95,14 @@ async def test_a_request_id_keeps_new_work_out_of_a_failed_child(plans, call):
     await retry_with(plans, with_id)
 
 
+@pytest.mark.parametrize("call", [awaited, started])
+async def test_a_call_to_another_agent_leaves_a_failed_child_to_its_own_call(call):
+    async def to_own_agent(agent, _, label):
+        return await call(agent, agent.agents.get(Worker, label), label)
+
+    await retry_with([["b", ""], ["cb", ""]], to_own_agent)
+
+
 async def test_a_moved_child_that_a_step_retries_is_found_by_replays():
     async def wait(id_):
         return await HERE["runs"].get(id_)
@@ -141,3 +150,13 @@ async def test_matching_by_position_alone_is_noticed(monkeypatch):
     monkeypatch.setattr(BodyScope, "_name_after_retry", lambda _, position, content: position)
     with pytest.raises(AssertionError):
         await retry_with([["ab", ""], ["", "ab"]], awaited)
+
+
+async def test_a_child_that_two_calls_share_is_listed_once():
+    async def body(agent, worker):
+        for name in ("first", "second"):
+            await quorate.step(name, worker.options(request_id="shared").work, "a")
+
+    async with family(body) as (_, _, run):
+        await run
+        assert run.describe()["children"] == ["shared"]
