@@ -116,7 +116,10 @@ class Agents(Page):
     waits=False,
 )
 async def list_agents(call: Call, request: ListAgents) -> dict[str, Any]:
-    """List agents, sorted by name."""
+    """List agents, sorted by name.
+
+    Without a majority, the list is this host's copy, which may be stale.
+    """
     import asyncio
 
     wanted: dict[str, Any] = msgspec.structs.asdict(request) | {"limit": PAGE_AGENTS}
@@ -200,7 +203,8 @@ def _hints(args: Namespace) -> dict[str, Any]:
 async def start(call: Call, request: StartAgent) -> Place:
     """Start an agent.
 
-    Its class must be registered on a host.
+    Its class must be registered on a host. A name that is taken returns 409, unless `on_conflict`
+    says otherwise. Each of `owners` is an agent name or `{"lease": id}`.
     """
     agents, given = call.host.agents, msgspec.structs.asdict(request)
     options = {key: value for key, value in given.items() if value is not None}
@@ -304,7 +308,8 @@ _MESSAGE = "name method args* --text --consistency --request-id"
 async def call_agent(call: Call, request: CallAgent) -> Answer:
     """Call an agent and return the result, or stream it as server-sent events.
 
-    With `tell`, do not wait for the result.
+    The result is in `answer`, and the agent must exist. With `tell`, the response is 202 and does
+    not confirm delivery.
     """
     return Answer(await ask_or_tell(call, request))
 
@@ -331,7 +336,10 @@ class Move(OneAgent):
     ),
 )
 async def move(call: Call, request: Move) -> Place:
-    """Move an agent to another host."""
+    """Move an agent to another host.
+
+    Messages stay in order. If the move fails, the agent continues on its old host.
+    """
     agents = call.host.agents
     place = await agents.move(request.name, request.to, request.strategy, timeout=call.timeout)
     return Place(request.name, **place._asdict())
@@ -355,7 +363,7 @@ class MetaSet(Struct):
 async def update_meta(call: Call, request: UpdateMeta) -> MetaSet:
     """Replace an agent's metadata.
 
-    The body is the new metadata.
+    The body is the new metadata, of at most 4 KiB.
     """
     await call.host.agents.update_meta(request.name, request.meta, **call.change)
     return MetaSet(request.meta)
@@ -377,7 +385,11 @@ class Stopped(Struct):
     command=Command("agent stop", "name --reason", show="{name} is stopped"),
 )
 async def stop(call: Call, request: StopAgent) -> Stopped:
-    """Stop an agent."""
+    """Stop an agent.
+
+    This deletes its state, and also stops the agents that depend on it. Returns 404 if the agent
+    does not exist.
+    """
     if not await call.host.agents.stop(request.name, request.reason, **call.change):
         raise NotFound(f"no agent {request.name!r} exists")
     return Stopped(request.name)
@@ -400,7 +412,10 @@ class StoppedMatching(Struct):
     command=Command("agent stop-matching", "text --reason", show="{stopped} agents are stopped"),
 )
 async def stop_matching(call: Call, request: StopMatching) -> StoppedMatching:
-    """Stop all agents whose name contains a string."""
+    """Stop all agents whose name contains a string.
+
+    `text` can also be a pattern with `*`. After an error, some agents may have been stopped.
+    """
     reason = request.reason or BY_AN_OPERATOR
     count = await call.host.agents.stop_matching(request.text, reason, **call.change)
     return StoppedMatching(count)
@@ -449,7 +464,10 @@ class Agent(Activity):
     response=Agent,
 )
 async def get(call: Call, request: OneAgent) -> dict[str, Any]:
-    """Get an agent's status from its host."""
+    """Get an agent's status from its host.
+
+    For an agent in memory, the response includes its running method, health and state size.
+    """
     return await call.host.agents.describe(request.name, timeout=call.timeout)
 
 
@@ -473,7 +491,10 @@ def _show_state(body: Any, args: object) -> str:
     response=KeptState,
 )
 async def state(call: Call, request: AgentRows) -> dict[str, Any]:
-    """Get an agent's stored state."""
+    """Get an agent's stored state.
+
+    The read uses one of the agent's turns. `more` is true if keys were omitted.
+    """
     return await call.host.agents.inspect(request.name, limit=request.limit, timeout=call.timeout)
 
 
@@ -505,7 +526,10 @@ def _dead_letters(call: Call, name: str | None) -> dict[str, Any]:
     response=Mailbox,
 )
 async def mailbox(call: Call, request: OneAgent) -> dict[str, Any]:
-    """Get an agent's queued messages and dead letters."""
+    """Get an agent's queued messages and dead letters.
+
+    Messages are listed by method and sender, without their arguments.
+    """
     shown = await call.host.agents.describe(request.name, timeout=call.timeout)
     activity = {key: shown.get(key) for key in Activity.__struct_fields__}
     return activity | _dead_letters(call, request.name)
@@ -538,7 +562,10 @@ def _show_log(body: Any, args: object) -> str:
     waits=False,
 )
 async def log(call: Call, request: AgentRows) -> dict[str, Any]:
-    """Get the history of an agent name."""
+    """Get the history of an agent name.
+
+    The response has the latest lifecycle events that this host retains, oldest first.
+    """
     found = call.host.agents.history(request.name, limit=request.limit + 1)
     return _newest("log", found, request.limit)
 
@@ -555,7 +582,10 @@ class AgentClasses(Struct):
     waits=False,
 )
 async def classes(call: Call, request: Empty) -> AgentClasses:
-    """List the agent classes and versions that each host can run."""
+    """List the agent classes and versions that each host can run.
+
+    An agent is placed only on a host that has its class.
+    """
     return AgentClasses(call.host.agents.classes())
 
 
@@ -578,7 +608,10 @@ class AgentReports(Struct):
     waits=False,
 )
 async def reports(call: Call, request: Empty) -> dict[str, Any]:
-    """List what was lost or reconciled after failovers and network partitions."""
+    """List what was lost or reconciled after failovers and network partitions.
+
+    Each host returns only the reports that it has recorded.
+    """
     found = call.host.agents.reports()
     return {"reports": [{"report": type(one).__name__, **one._asdict()} for one in found]}
 
@@ -609,6 +642,7 @@ async def dead_letters(call: Call, request: Empty) -> dict[str, Any]:
     """List messages, reminders and notices that could not be handled.
 
     These [dead letters](agents.md#dead-letters) are stored in the Raft group and on this host.
+    `more` is true if older ones were omitted.
     """
     return _dead_letters(call, None)
 
@@ -629,7 +663,10 @@ class RetriedDeadLetter(Struct):
     command=Command("agent retry", "id", show="dead letter {id} is being delivered again"),
 )
 async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLetter:
-    """Redeliver a dead letter."""
+    """Redeliver a dead letter.
+
+    Send the request to the host that listed the dead letter, because some exist only there.
+    """
     from quorate.hosts.agents.messaging.dead_letters import find_letter
 
     group, letters, id_ = call.host.group, call.host.agents.dead_letters, request.id

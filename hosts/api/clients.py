@@ -53,7 +53,10 @@ def _show(body: Any, args: object) -> str:
     response=Clients,
 )
 async def list_clients(call: Call, request: ListClients) -> dict[str, Any]:
-    """List the connected clients of all hosts."""
+    """List the connected clients of all hosts.
+
+    `unanswered` names the hosts whose clients are missing from the list.
+    """
     host, _, number = request.after.rpartition("/")
     if request.after and not re.fullmatch("[0-9]{1,18}", number):
         raise UsageError(f"after={request.after!r:.60}: expected the `after` of the previous page")

@@ -109,7 +109,10 @@ def view_of(host: Host) -> dict[str, Any]:
     waits=False,
 )
 async def status(call: Call, request: Empty) -> dict[str, Any]:
-    """Get the members, roles, leader, term, log indices and lag."""
+    """Get the members, roles, leader, term, log indices and lag.
+
+    This is the queried host's own view. Only the leader knows the `lag` of the members.
+    """
     return view_of(call.host)
 
 
@@ -129,7 +132,8 @@ class Finalized(Struct):
 async def finalize_upgrade(call: Call, request: Empty) -> Finalized:
     """Switch to this release's command version, after which no host can be rolled back.
 
-    See [upgrades](../guide/upgrades.md).
+    This ends an [upgrade](../guide/upgrades.md). Returns 503 until every member runs this release
+    and has connected to this host.
     """
     return Finalized(await call.host.finalize_upgrade(timeout=call.timeout))
 
@@ -157,7 +161,10 @@ class Link(Struct):
     response=Annotated[dict[str, dict[str, Link] | str], Meta(title="Reachability")],
 )
 async def reachability(call: Call, request: Empty) -> dict[str, Any]:
-    """Get connectivity and round-trip times between hosts."""
+    """Get connectivity and round-trip times between hosts.
+
+    A host that does not answer within a second has an error string in place of its links.
+    """
     import asyncio
 
     from quorate.hosts.health.collect import REACHABILITY
@@ -185,7 +192,8 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
 async def overview(call: Call, request: Empty) -> Object:
     """Get a summary of all hosts.
 
-    This is the dashboard's data: health, host reports, links, agent counts and events.
+    This is the dashboard's data: health, host reports, links, agent counts and events. Its fields
+    are not stable.
     """
     from quorate.hosts.health.diagnosis import overview_of
 
@@ -214,7 +222,10 @@ class History(Struct):
     response=History,
 )
 async def history(call: Call, request: Empty) -> dict[str, Any]:
-    """Get the activity of all hosts in the last 15 minutes, for the dashboard's charts."""
+    """Get the activity of all hosts in the last 15 minutes, for the dashboard's charts.
+
+    `missing` names the hosts that did not answer. The fields are not stable.
+    """
     members = [member.id for member in call.host.members.list()]
     return await call.host.runtime.history.of_cluster(members, call.timeout)
 
@@ -228,5 +239,8 @@ async def history(call: Call, request: Empty) -> dict[str, Any]:
     waits=False,
 )
 async def statistics(call: Call, request: Empty) -> Object:
-    """Get all counters of this host."""
+    """Get all counters of this host.
+
+    These are the counters behind `/metrics`, as JSON that is nested by component.
+    """
     return call.host.statistics()

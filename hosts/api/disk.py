@@ -60,7 +60,7 @@ def _show_usage(body: Mapping[str, Any], _: object) -> str:
 async def usage(call: Call, request: Empty) -> dict[str, Any]:
     """Get this host's bytes of live data, history, log and free pages.
 
-    See [disk space](disk-space.md).
+    The response also breaks the [disk space](disk-space.md) down by file, feature and namespace.
     """
     call.host.check()
     sizes = await call.host.runtime.disk.measure(call.timeout / 2)
@@ -130,7 +130,10 @@ class HistoryLimitRequest(Struct):
     ),
 )
 async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimit:
-    """Set the size of the history for the whole cluster."""
+    """Set the size of the history for the whole cluster.
+
+    The limit is from 16 MiB to 1 TiB. A watch cannot resume from before the retained history.
+    """
     from quorate.core import codec
     from quorate.core.machine import commands, results
     from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE

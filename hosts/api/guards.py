@@ -50,7 +50,10 @@ class RateLimits(Page):
     waits=False,
 )
 async def list_limits(call: Call, request: ListGuards) -> dict[str, Any]:
-    """List rate limits with their options and their current use."""
+    """List rate limits with their options and their current use.
+
+    The list is this host's copy, which may be stale.
+    """
     from quorate.core.group.guards import listing
 
     found = listing.limits(call.host.machine, request.after, call.host.group.time.now_ms())
@@ -80,7 +83,10 @@ class CircuitBreakers(Page):
     waits=False,
 )
 async def list_breakers(call: Call, request: ListGuards) -> dict[str, Any]:
-    """List circuit breakers with their options and their state."""
+    """List circuit breakers with their options and their state.
+
+    The list is this host's copy, which may be stale.
+    """
     from quorate.core.group.guards import listing
 
     found = listing.breakers(call.host.machine, request.after, call.host.group.time.now_ms())
@@ -106,7 +112,10 @@ def _show(body: Any, args: object) -> str:
     command=Command("limit delete", show=_show),
 )
 async def delete_limit(call: Call, request: OneGuard) -> DeletedGuard:
-    """Delete a rate limit with its options and its recorded use."""
+    """Delete a rate limit with its options and its recorded use.
+
+    A process that has passed options for this name creates the limit again at its next use.
+    """
     delete = call.host.limit(request.name).delete
     return DeletedGuard(await unless_finished(call, f"limit.delete\0{request.name}", delete))
 
@@ -118,6 +127,10 @@ async def delete_limit(call: Call, request: OneGuard) -> DeletedGuard:
     command=Command("breaker delete", show=_show),
 )
 async def delete_breaker(call: Call, request: OneGuard) -> DeletedGuard:
-    """Delete a circuit breaker with its options and its state."""
+    """Delete a circuit breaker with its options and its state.
+
+    This closes the breaker. A process that has passed options for this name creates it again at its
+    next use.
+    """
     delete = call.host.breaker(request.name).delete
     return DeletedGuard(await unless_finished(call, f"breaker.delete\0{request.name}", delete))

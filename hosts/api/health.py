@@ -47,7 +47,10 @@ class Ready(Struct):
 ready = Operation(
     "health.ready",
     "GET /readyz",
-    about="Check that the host can serve requests.",
+    about="""Check that the host can serve requests.
+
+    Returns 503 with the reason unless the host knows a leader, has caught up and can write.
+    """,
     python="Host.ready",
     missing={"client": PROBE, "command": PROBE},
     http="health:readyz",
@@ -98,7 +101,8 @@ class Health(Struct):
 async def health(call: Call, request: Empty) -> dict[str, Any]:
     """Get the health of the cluster.
 
-    See [health](monitoring.md#health).
+    The host polls all the others, and needs no quorum. If the [health](monitoring.md#health) is
+    critical, the status is 503 and the body still has the usual fields.
     """
     return await call.host.survey.health(call.timeout)
 
@@ -113,7 +117,10 @@ class Scrape(Struct):
 metrics = Operation(
     "health.metrics",
     "GET /metrics",
-    about="Get Prometheus metrics.\n\nSee [metrics](monitoring.md#metrics).",
+    about="""Get Prometheus metrics.
+
+    Each host exports its own [metrics](monitoring.md#metrics), so scrape all of them.
+    """,
     missing={"python": SCRAPE, "client": SCRAPE, "command": SCRAPE},
     http="metrics:scrape",
     request=Scrape,

@@ -65,7 +65,10 @@ def _hosts(call: Call) -> list[dict[str, Any]]:
     waits=False,
 )
 async def list_hosts(call: Call, request: Empty) -> dict[str, Any]:
-    """List the hosts that run agents."""
+    """List the hosts that run agents.
+
+    Each has its labels, capacity, reservations, classes and load.
+    """
     return {"hosts": _hosts(call)}
 
 
@@ -79,7 +82,10 @@ async def list_hosts(call: Call, request: Empty) -> dict[str, Any]:
     waits=False,
 )
 async def get(call: Call, request: OneHost) -> dict[str, Any]:
-    """Get one host that runs agents."""
+    """Get one host that runs agents.
+
+    Returns 404 if no host with this ID runs agents.
+    """
     for row in _hosts(call):
         if row["id"] == request.id:
             return row
@@ -115,7 +121,8 @@ class Drained(Struct):
 async def drain(call: Call, request: Drain) -> Drained:
     """Move all agents off a host and stop placing agents there.
 
-    `undo` allows them again.
+    The drain outlasts restarts, until a request with `"undo": true`. Returns 504 if some agents
+    could not be moved in time.
     """
     if request.undo:
         await call.host.agents.undrain(request.id, timeout=call.timeout)
@@ -168,7 +175,7 @@ class LabelsSet(Struct):
 async def set_labels(call: Call, request: SetLabels) -> LabelsSet:
     """Set the labels of a host.
 
-    The body is the map of labels.
+    The body replaces all labels, and overrides the host's own setting until a reset.
     """
     from quorate.hosts.settings.config import check_labels
 
@@ -196,7 +203,7 @@ class CapacitySet(Struct):
 async def set_capacity(call: Call, request: SetCapacity) -> CapacitySet:
     """Set the resource capacity of a host.
 
-    The body is the map of amounts.
+    The body replaces all amounts, and overrides the host's own setting until a reset.
     """
     capacity = request.capacity or {}
     await call.host.agents.set_capacity(capacity, request.id, timeout=call.timeout)
@@ -211,6 +218,9 @@ async def set_capacity(call: Call, request: SetCapacity) -> CapacitySet:
     tag="agents",
 )
 async def reset(call: Call, request: OneHost) -> OneHost:
-    """Return to the labels and capacity in the host's own settings."""
+    """Return to the labels and capacity in the host's own settings.
+
+    This deletes the overrides that the cluster has stored for the host.
+    """
     await call.host.agents.reset_host(request.id, timeout=call.timeout)
     return request

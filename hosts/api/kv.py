@@ -218,7 +218,8 @@ async def _write_or_raise(call: Call, request: PutKey | DeleteKey) -> Receipt:
 async def get(call: Call, request: GetKey) -> Record:
     """Read a key.
 
-    The response has its `value`, `version` and `revision`. The `ETag` is the revision.
+    The response has its `value`, `version` and `revision`, and the `ETag` is the revision. Returns
+    404 if the key does not exist.
     """
     _refuse_tags(request)
     return with_source(await read(call, request), call, request)
@@ -253,8 +254,11 @@ RECEIPT_TEXT = "revision {revision}  term {term}  index {index}"
     http="kv:write",
 )
 async def put(call: Call, request: PutKey) -> Receipt:
-    """Write a key if the conditions hold; a body of type application/octet-stream is stored as
-    bytes.
+    """Write a key.
+
+    The body is the value as JSON, or as bytes with the type `application/octet-stream`. `version=0`
+    requires that the key does not exist. A failed condition returns 412, with the current record in
+    `present`.
     """
     return await _write_or_raise(call, request)
 
@@ -270,7 +274,10 @@ async def put(call: Call, request: PutKey) -> Receipt:
     http="kv:write",
 )
 async def delete(call: Call, request: DeleteKey) -> Receipt:
-    """Delete a key if the conditions hold."""
+    """Delete a key if the conditions hold.
+
+    Without a condition, deleting a missing key succeeds. A failed condition returns 412.
+    """
     return await _write_or_raise(call, request)
 
 
@@ -305,7 +312,10 @@ def _show_records(body: Any, args: object) -> str:
     ),
 )
 async def list_keys(call: Call, request: ListKeys) -> Records:
-    """List the keys with a prefix, in order."""
+    """List the keys with a prefix, in order.
+
+    Each page is read at one revision, and includes the values.
+    """
     from quorate.core.group import large_values
     from quorate.core.group.kv import record_of
 
@@ -383,7 +393,10 @@ class Change(Struct):
 watch = Operation(
     "kv.watch",
     "GET /v1/watch",
-    about="Stream the changes under a prefix as server-sent events.",
+    about="""Stream the changes under a prefix as server-sent events.
+
+    The events are `put` and `delete`. To resume on any host, send the last ID as `Last-Event-ID`.
+    """,
     python="KV.watch",
     client="group.watch",
     command=Command(

@@ -64,7 +64,10 @@ async def _propose(call: Call, scope: str, command: commands.Command) -> list[An
     statuses=(201,),
 )
 async def grant(call: Call, request: Grant) -> Lease:
-    """Grant a lease with which a client can own agents."""
+    """Grant a lease with which a client can own agents.
+
+    The caller must renew the lease within every `ttl` seconds. The `ttl` is at most one week.
+    """
     from quorate.core.group.leases import THING, TTL_MIN_S
     from quorate.core.machine import commands, results
 
@@ -86,7 +89,10 @@ async def grant(call: Call, request: Grant) -> Lease:
     audited=False,
 )
 async def keep(call: Call, request: OneLease) -> Lease:
-    """Renew a lease."""
+    """Renew a lease.
+
+    This restarts its TTL. Returns 404 if the lease has ended.
+    """
     lease = _lease_id(request)
     if not await call.host.leases.keep(lease, call.timeout):
         raise NotFound(f"lease {lease} is gone")
@@ -101,7 +107,10 @@ async def keep(call: Call, request: OneLease) -> Lease:
     command=Command("lease revoke", show="lease {revoked} is revoked"),
 )
 async def revoke(call: Call, request: OneLease) -> Revoked:
-    """Revoke a lease and end what it owns."""
+    """Revoke a lease and end what it owns.
+
+    An agent stops once it has lost its last owner, unless its `on_orphan` says otherwise.
+    """
     from quorate.core.group.leases import THING
     from quorate.core.machine import commands, results
 

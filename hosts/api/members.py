@@ -42,7 +42,10 @@ class Members(Struct):
     waits=False,
 )
 async def list_members(call: Call, request: Empty) -> dict[str, Any]:
-    """List the members of the Raft group."""
+    """List the members of the Raft group.
+
+    The list is this host's own view, so it needs no quorum.
+    """
     view = view_of(call.host)
     return {"leader": view.get("leader"), "members": view["members"]}
 
@@ -79,7 +82,8 @@ class Addressed(Struct):
 async def add(call: Call, request: AddMember) -> Addressed:
     """Add a member.
 
-    It joins without a vote. A `voter` gets its vote once it has caught up.
+    Start the new host with `--join` first, and pass its peer address. It joins without a vote, and
+    a `voter` gets its vote once it has caught up.
     """
     role = request.role or "voter"
     await call.host.members.add(request.id, request.address, role=role, **call.change)
@@ -94,7 +98,10 @@ async def add(call: Call, request: AddMember) -> Addressed:
     role="admin",
 )
 async def promote(call: Call, request: OneMember) -> Addressed:
-    """Promote a learner to a voter."""
+    """Promote a learner to a voter.
+
+    Responds once the member can vote, or with 409 if it cannot be promoted.
+    """
     member = await call.host.members.promote(request.member, **call.change)
     return Addressed(member.id, member.address, member.role)
 
@@ -155,7 +162,8 @@ class OkToStop(Struct):
 async def ok_to_stop(call: Call, request: OneMember) -> dict[str, Any]:
     """Check whether a member is safe to stop now.
 
-    See [rolling restart](deployment.md#rolling-restart).
+    Read `ok`, because the status is 200 for either answer. The check reserves nothing, so stop only
+    one host at a time.
     """
     return await call.host.survey.ok_to_stop(request.member, call.timeout)
 
@@ -174,7 +182,10 @@ class Readdress(OneMember):
     role="admin",
 )
 async def readdress(call: Call, request: Readdress) -> Addressed:
-    """Change the address of a member."""
+    """Change the address of a member.
+
+    Peers dial the new address from now on. Working connections stay open.
+    """
     await call.host.members.readdress(
         request.member, request.address, timeout=call.timeout, request_id=call.valid_request_id
     )

@@ -53,7 +53,10 @@ class Partition(Reach):
     waits=False,
 )
 async def status(call: Call, request: Empty) -> dict[str, Any]:
-    """Get the peers that this host reaches, and recent partition events."""
+    """Get the peers that this host reaches, and recent partition events.
+
+    `reaches_quorum` says whether this host is on the side of the majority.
+    """
     partition = call.host.partition
     return {**partition.status().to_json(), "events": [one.to_json() for one in partition.recent()]}
 
@@ -117,6 +120,9 @@ def _show_reports(body: Any, args: object) -> str:
     waits=False,
 )
 async def reports(call: Call, request: ListReports) -> dict[str, Any]:
-    """List what was reconciled after each network partition."""
+    """List what was reconciled after each network partition.
+
+    Each report of this host names the store keys that diverged and the values that won.
+    """
     found, more = fitting(call.host.partition.reports(), request.limit)
     return {"reports": found, "more": more}

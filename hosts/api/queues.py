@@ -153,7 +153,11 @@ def _show_jobs(body: Any, args: object) -> str:
     ),
 )
 async def list_jobs(call: Call, request: ListJobs) -> Jobs:
-    """List jobs, sorted by ID."""
+    """List jobs, sorted by ID.
+
+    `status=failed` lists the dead letters. A value over 1,000,000 bytes is replaced by its size,
+    and marked with `value_cut`.
+    """
     queue = call.host.queue(request.name)
     found = await queue.list(status=request.status, after=request.after, limit=request.limit)
     return Jobs([_listed(call, request, job) for job in found], **cursor(found.after))
@@ -182,7 +186,10 @@ class Queues(Struct):
     waits=False,
 )
 async def list_queues(call: Call, request: Empty) -> dict[str, Any]:
-    """List queues with their depth, oldest job's age and failures."""
+    """List queues with their depth, oldest job's age and failures.
+
+    `depth` counts waiting and running jobs, and `failed` counts dead letters.
+    """
     queues = await call.host.runtime.queues.figures()
     return {"queues": [{"name": name, **figures} for name, figures in queues.items()]}
 
@@ -244,7 +251,10 @@ def _show_queue(body: Any, args: object) -> str:
     response=QueueDetails,
 )
 async def show_queue(call: Call, request: OneQueue) -> dict[str, Any]:
-    """Get a queue's figures, its options and its workers on all hosts."""
+    """Get a queue's figures, its options and its workers on all hosts.
+
+    `unanswered` names the hosts whose workers are missing from the list.
+    """
     return await call.host.survey.queues.one(call.host.queue(request.name).name, call.timeout / 2)
 
 
@@ -267,7 +277,10 @@ class QueueActivities(Page):
     response=QueueActivities,
 )
 async def activity(call: Call, request: ListActivity) -> dict[str, Any]:
-    """List the queues that have jobs or workers, with their options and worker counts."""
+    """List the queues that have jobs or workers, with their options and worker counts.
+
+    `unserved` names the stages that have ready jobs and no worker.
+    """
     queues = call.host.survey.queues
     found, silent = await queues.page(request.after, request.limit + 1, call.timeout / 2)
     rows = ({name: one[name] for name in QueueActivity.__struct_fields__} for one in found)
@@ -320,7 +333,10 @@ async def set_options(call: Call, request: SetOptions) -> Named:
     command=Command("queue delete", show="{name} is deleted"),
 )
 async def delete(call: Call, request: OneQueue) -> Named:
-    """Delete a queue with its jobs and options."""
+    """Delete a queue with its jobs and options.
+
+    Workers keep waiting, and a later job creates the queue again.
+    """
     await _purge(call, request.name, "", delete=True)
     return Named(request.name)
 
@@ -341,7 +357,10 @@ class Purged(Struct):
     command=Command("queue purge", show="jobs deleted: {deleted}"),
 )
 async def purge(call: Call, request: PurgeJobs) -> Purged:
-    """Delete the jobs that have a status."""
+    """Delete the jobs that have a status.
+
+    The default status is `waiting`. Jobs that are enqueued meanwhile are kept.
+    """
     status = "" if request.status == "all" else request.status
     return Purged(await _purge(call, request.name, status, delete=False))
 
@@ -463,7 +482,11 @@ async def put_many(call: Call, request: PutJobs) -> Ids:
     command=Command("queue get", show=lambda body, _: agent_tables.pairs(body)),
 )
 async def get(call: Call, request: OneJob) -> Job:
-    """Get a job's status and its value or result."""
+    """Get a job's status and its value or result.
+
+    Once the job is done, `value` is its result. Returns 404 if the job does not exist or has
+    expired.
+    """
     return _shown(await _job(call, request))
 
 
@@ -475,7 +498,10 @@ async def get(call: Call, request: OneJob) -> Job:
     command=Command("queue retry", show="{id} is requeued"),
 )
 async def retry(call: Call, request: OneJob) -> Id:
-    """Requeue a failed job."""
+    """Requeue a failed job.
+
+    This resets its attempt count. Returns 409 if the job's status is not `failed`.
+    """
     await (await _job(call, request)).retry(**call.change)
     return Id(request.id)
 
@@ -509,7 +535,10 @@ async def retry_failed(call: Call, request: OneQueue) -> RetriedJobs:
     command=Command("queue cancel", show="{id} is not queued"),
 )
 async def cancel(call: Call, request: OneJob) -> Id:
-    """Remove a job from the queue."""
+    """Remove a job from the queue.
+
+    A job that is done or missing is ignored. The result of a worker that has the job is rejected.
+    """
     with suppress(NotFound):
         await (await _job(call, request)).cancel(**call.change)
     return Id(request.id)
@@ -543,7 +572,9 @@ def _show_taken(body: Any, args: object) -> str:
 async def take(call: Call, request: TakeJob) -> Taken:
     """Wait for a job and take it.
 
-    With `"wait": false`, answer at once if no job is ready.
+    Finish or extend the job with its `token` within `ttl` seconds (30 by default). `job` is null if
+    none is ready by the deadline, or at once with `"wait": false`. With `confirm`, the attempt
+    counts only after the first extension.
     """
     import asyncio
 
@@ -576,7 +607,10 @@ class JobDone(TakenJob):
     command=Command("queue done", show="{id} is done"),
 )
 async def done(call: Call, request: JobDone) -> Id:
-    """Complete a taken job."""
+    """Complete a taken job.
+
+    Returns 409 and discards the result if the token no longer holds the job.
+    """
     await (await _taken(call, request)).done(request.result, **call.change)
     return Id(request.id)
 
@@ -598,7 +632,8 @@ class JobFailed(TakenJob):
 async def fail(call: Call, request: JobFailed) -> Id:
     """Report that an attempt failed.
 
-    With `"again": false`, dead-letter the job at once.
+    The job is retried after a backoff, or dead-lettered after its last attempt or with `"again":
+    false`. A token that no longer holds the job gets 200 and changes nothing.
     """
     job = await _taken(call, request)
     await job.fail(request.reason or "no reason was given", again=request.again, **call.change)
@@ -617,7 +652,10 @@ class ExtendJob(TakenJob):
     command=Command("queue extend", show="{id} is extended"),
 )
 async def extend(call: Call, request: ExtendJob) -> Id:
-    """Restart the TTL of a taken job."""
+    """Restart the TTL of a taken job.
+
+    Returns 409 if the token no longer holds the job.
+    """
     await (await _taken(call, request)).extend(**call.change)
     return Id(request.id)
 
@@ -636,6 +674,9 @@ class ReleaseJob(TakenJob):
     ),
 )
 async def release(call: Call, request: ReleaseJob) -> Id:
-    """Return a job to the queue without counting an attempt."""
+    """Return a job to the queue without counting an attempt.
+
+    A token that no longer holds the job gets 200 and changes nothing.
+    """
     await (await _taken(call, request)).release(delay=request.delay or 0, **call.change)
     return Id(request.id)

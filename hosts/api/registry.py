@@ -79,7 +79,10 @@ def _name(found: name_registry.Name) -> dict[str, Any]:
     response=Names,
 )
 async def list_names(call: Call, request: ListNames) -> dict[str, Any]:
-    """List registered names."""
+    """List registered names.
+
+    Each name comes with its value, metadata, epoch and lease.
+    """
     rows: list[dict[str, Any]] = []
     wanted = request.limit + 1
     async for found in call.host.registry.list(
@@ -105,7 +108,10 @@ class OneName(Struct):
     waits=False,
 )
 async def get_name(call: Call, request: OneName) -> dict[str, Any]:
-    """Get the registration of a name."""
+    """Get the registration of a name.
+
+    Returns 404 if the name is not registered.
+    """
     found = await call.host.registry.whereis(request.name)
     if found is None:
         raise NotFound(f"no name {request.name!r} is registered")
@@ -214,7 +220,11 @@ def _lock(lock: LockRecord) -> dict[str, Any]:
     response=Locks,
 )
 async def list_locks(call: Call, request: ListClaims) -> dict[str, Any]:
-    """List held locks with their fencing tokens."""
+    """List held locks with their fencing tokens.
+
+    The list is this host's copy, which may be stale. `claimants` adds up to 20 holders and 20
+    waiters of each lock.
+    """
     found = call.host.machine.locks(request.prefix, after=request.after, limit=request.limit + 1)
     rows = (_lock(one) | _claimants(call, request, one) for one in found)
     return first_of("locks", rows, request.limit)
@@ -250,7 +260,11 @@ def _election(election: ElectionRecord) -> dict[str, Any]:
     response=Elections,
 )
 async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
-    """List elections and their leaders."""
+    """List elections and their leaders.
+
+    These are the elections of applications, not of Raft. The list is this host's copy, which may be
+    stale.
+    """
     machine = call.host.machine
     found = machine.elections(request.prefix, after=request.after, limit=request.limit + 1)
     rows = (_election(one) | _claimants(call, request, one) for one in found)

@@ -190,7 +190,7 @@ _CHECK = Command(
 async def list_runs(call: Call, request: ListRuns) -> dict[str, Any]:
     """List runs, sorted by ID or newest first.
 
-    [Runs](runs.md) are durable workflows.
+    [Runs](runs.md) are durable workflows. Use the same `order` for every page.
     """
     from quorate.hosts.agents.runs.listing import describe_all
     from quorate.hosts.agents.runs.runs import read_page
@@ -228,7 +228,10 @@ class RunCounts(Struct):
     ),
 )
 async def count(call: Call, request: CountRuns) -> RunCounts:
-    """Count the runs of each status."""
+    """Count the runs of each status.
+
+    Ended runs count until their retention is over.
+    """
     return RunCounts(**await call.host.runs.count(**asdict(request), timeout=call.timeout))
 
 
@@ -249,7 +252,8 @@ class StartRun(MethodCall):
 async def start(call: Call, request: StartRun) -> Id:
     """Start a run.
 
-    The `Idempotency-Key` becomes the run ID.
+    The agent must exist, and the method must be durable. The `Idempotency-Key` becomes the run ID.
+    The response does not wait for the result.
     """
     unsent, delay = _unsent(call, request), request.delay or 0
     run: handles.Run[Any] = await call.host.runs.start(
@@ -267,7 +271,11 @@ async def start(call: Call, request: StartRun) -> Id:
     response=Run,
 )
 async def get(call: Call, request: OneRun) -> dict[str, Any]:
-    """Get a run's status and result."""
+    """Get a run's status and result.
+
+    The result is in `answer` once the status is `done`. `not_undone` lists the steps that were not
+    undone, and `suspended` says why the current code cannot replay the run.
+    """
     return await described(await find(call, request))
 
 
@@ -327,7 +335,10 @@ class Timeline(Run, kw_only=True):
     response=Timeline,
 )
 async def timeline(call: Call, request: ReadTimeline) -> dict[str, Any]:
-    """Get a run's arguments, its steps with their attempts and durations, and its traceback."""
+    """Get a run's arguments, its steps with their attempts and durations, and its traceback.
+
+    By default the response has the last 200 entries. Large values are truncated.
+    """
     run = call.host.runs.get(request.id)
     return await run.timeline(offset=request.offset, limit=request.limit, timeout=call.timeout)
 
@@ -379,7 +390,8 @@ pieces = Operation(
     ),
     about=(
         "Stream the values that a run's steps emit.\n\n"
-        "The events are `piece` and `taken-back`, then `end` or `problem`."
+        "Each is a `piece` event, and `taken-back` retracts earlier ones. "
+        "The last event is `end` or `problem`."
     ),
     request=FollowPieces,
     http="streams:run_output",
@@ -402,7 +414,11 @@ class Send(OneRun):
     command=Command("run send", "id name value? --request-id", show="sent"),
 )
 async def send(call: Call, request: Send) -> Id:
-    """Send a value to a run."""
+    """Send a value to a run.
+
+    The value is stored until the run calls `quorate.receive(name)`. Returns 409 if the run has
+    ended, or if 1,000 messages are waiting for it.
+    """
     await (await find(call, request)).send(request.name, request.value, **call.change)
     return Id(request.id)
 
@@ -415,7 +431,10 @@ async def send(call: Call, request: Send) -> Id:
     command=Command("run cancel", "id", show="{id} is being cancelled"),
 )
 async def cancel(call: Call, request: OneRun) -> Id:
-    """Cancel a run and undo its steps."""
+    """Cancel a run and undo its steps.
+
+    If the run has already ended, only its failed undos are retried.
+    """
     await (await find(call, request)).cancel(**call.change)
     return Id(request.id)
 
@@ -432,7 +451,11 @@ class RetryRun(OneRun):
     command=Command("run retry", "id step? --request-id", show="{id} is being retried"),
 )
 async def retry(call: Call, request: RetryRun) -> Id:
-    """Retry a run."""
+    """Retry a run.
+
+    A failed, cancelled or suspended run repeats the step that failed and those that were undone.
+    Returns 409 if the run is running or done.
+    """
     await (await find(call, request)).retry(request.step, **call.change)
     return Id(request.id)
 
@@ -450,7 +473,10 @@ class DeletedRun(Struct):
     ),
 )
 async def delete(call: Call, request: OneRun) -> DeletedRun:
-    """Delete an ended run with its steps, messages and output."""
+    """Delete an ended run with its steps, messages and output.
+
+    Its ID can then start a new run. Returns 409 if the run has not ended.
+    """
     run = call.host.runs.get(request.id)
     return DeletedRun(await unless_finished(call, f"run.delete\0{request.id}", run.delete))
 
@@ -474,7 +500,10 @@ def _show_retention(body: Any, args: object) -> str:
     command=Command("run retention", show=_show_retention),
 )
 async def retention(call: Call, request: Empty) -> RunRetention:
-    """Get the retention of ended runs."""
+    """Get the retention of ended runs.
+
+    The retention is in seconds, and is 7 days by default.
+    """
     return RunRetention(await call.host.runs.retention(timeout=call.timeout))
 
 
@@ -485,7 +514,10 @@ async def retention(call: Call, request: Empty) -> RunRetention:
     command=Command("run set-retention", show=_show_retention),
 )
 async def set_retention(call: Call, request: SetRetention) -> RunRetention:
-    """Set the retention of ended runs for the whole cluster."""
+    """Set the retention of ended runs for the whole cluster.
+
+    It also applies to the runs that have already ended.
+    """
     await call.host.runs.set_retention(request.seconds, **call.change)
     return RunRetention(request.seconds)
 
@@ -532,7 +564,10 @@ class Schedules(Page):
     response=Schedules,
 )
 async def list_schedules(call: Call, request: ListSchedules) -> dict[str, Any]:
-    """List schedules, sorted by name."""
+    """List schedules, sorted by name.
+
+    `next` is the Unix time of a schedule's next run.
+    """
     found = await call.host.runs.schedules(after=request.after, limit=request.limit + 1)
     return first_of("schedules", [one._asdict() | vars(one) for one in found], request.limit)
 
@@ -568,7 +603,11 @@ def _interval(args: Namespace) -> dict[str, Any]:
     ),
 )
 async def schedule(call: Call, request: SetSchedule) -> Named:
-    """Create or update a schedule."""
+    """Create or update a schedule.
+
+    `every` is an interval in seconds or a cron expression. Repeating the request does not change
+    the next run time or end a pause.
+    """
     await call.host.runs.schedule(
         request.name,
         _unsent(call, request),
@@ -592,7 +631,10 @@ class OneSchedule(Struct):
     command=Command("run forget", "name", show="{name} is deleted"),
 )
 async def forget(call: Call, request: OneSchedule) -> Named:
-    """Delete a schedule."""
+    """Delete a schedule.
+
+    Its open runs continue. Deleting a missing schedule succeeds.
+    """
     await call.host.runs.forget(request.name, **call.change)
     return Named(request.name)
 
@@ -604,7 +646,10 @@ async def forget(call: Call, request: OneSchedule) -> Named:
     command=Command("run pause-schedule", "name", show="{name} is paused"),
 )
 async def pause_schedule(call: Call, request: OneSchedule) -> Named:
-    """Skip the times of a schedule until it is resumed."""
+    """Skip the times of a schedule until it is resumed.
+
+    Its open runs continue. Returns 404 if the schedule does not exist.
+    """
     await call.host.runs.pause_schedule(request.name, **call.change)
     return Named(request.name)
 
@@ -616,6 +661,9 @@ async def pause_schedule(call: Call, request: OneSchedule) -> Named:
     command=Command("run resume-schedule", "name", show="{name} is resumed"),
 )
 async def resume_schedule(call: Call, request: OneSchedule) -> Named:
-    """Let a paused schedule start runs again."""
+    """Let a paused schedule start runs again.
+
+    It continues at its next time, and does not make up for the skipped ones.
+    """
     await call.host.runs.resume_schedule(request.name, **call.change)
     return Named(request.name)

@@ -47,7 +47,7 @@ class Problem(Struct):
 openapi = Operation(
     "server.openapi",
     "GET /v1/openapi.json",
-    about="Get this OpenAPI document.",
+    about="Get this OpenAPI document.\n\nIt uses OpenAPI 3.1, with event payloads in `x-events`.",
     missing=ONLY_HTTP,
     http="server:page",
     strict=False,
@@ -59,7 +59,7 @@ def _page(name: str, path: str, about: str) -> Operation:
     return Operation(
         name,
         f"GET {path}",
-        about=about,
+        about=f"{about}\n\nThe HTML has no cluster data. The page asks for a token if needed.",
         missing=ONLY_HTTP,
         http="pages:page",
         content_type="text/html",
@@ -76,7 +76,10 @@ runs_view = _page("server.runs_view", "/runs", "The dashboard, opened at the run
 client_socket = Operation(
     "server.client_socket",
     "GET /v1/client",
-    about="The WebSocket of `quorate.connect`.\n\nSee [clients](clients.md).",
+    about="""The WebSocket of `quorate.connect`.
+
+    It carries the CBOR protocol of Python [clients](clients.md). Other programs use the routes.
+    """,
     missing=ONLY_HTTP,
     http="rpc.endpoint:serve",
     content_type="application/cbor",

@@ -38,7 +38,10 @@ class Snapshots(Struct):
     waits=False,
 )
 async def list_snapshots(call: Call, request: Empty) -> Snapshots:
-    """List the snapshots on this host."""
+    """List the snapshots on this host.
+
+    The list has only the newest snapshot, and is empty if there is none.
+    """
     latest = call.host.replicated.latest()
     if latest is None:
         return Snapshots([])

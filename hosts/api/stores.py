@@ -173,7 +173,10 @@ def _summary(host: Host, name: str) -> Store:
     waits=False,
 )
 async def list_stores(call: Call, request: Empty) -> Stores:
-    """List stores with their replication status, ring and hints."""
+    """List stores with their replication status, ring and hints.
+
+    The counts are those of this host, and stop at 10,000 keys and 1,000 conflicts.
+    """
     stores = call.host.stores
     if not stores.is_open:
         return Stores([], open=False)
@@ -228,7 +231,10 @@ def _show_keys(body: Any, args: object) -> str:
     response=StoreKeys,
 )
 async def list_keys(call: Call, request: ListKeys) -> dict[str, Any]:
-    """List a store's keys with a prefix, in order."""
+    """List a store's keys with a prefix, in order.
+
+    The list is not a snapshot, and omits keys that only unreachable hosts have.
+    """
     found = await _store(call, request).keys(
         request.prefix, after=request.after, limit=request.limit + 1, timeout=call.timeout
     )
@@ -278,7 +284,11 @@ def _show_entry(body: Any, args: object) -> str:
     response=Entry,
 )
 async def get(call: Call, request: GetKey) -> dict[str, Any]:
-    """Read a key of a store at a consistency level."""
+    """Read a key of a store at a consistency level.
+
+    Pass either `level` or `staleness_ms`. Concurrent values are in `siblings`. Returns 404 if the
+    store or the key does not exist.
+    """
     from quorate.consistency.store.levels import bounded
 
     level: Any = request.level
@@ -388,7 +398,11 @@ WRITE_OPTIONS = (
     needs_majority=False,
 )
 async def put(call: Call, request: PutKey) -> dict[str, Any]:
-    """Write a key of a store and return the receipt."""
+    """Write a key of a store and return the receipt.
+
+    `achieved` is the consistency level that the write reached. Returns 404 until a program has
+    created the store with `host.store(name)`.
+    """
     store, options = _store(call, request), await _options(call, request)
     if request.version is None:
         return _receipt(await store.put(request.key, request.value, **options))
@@ -412,7 +426,10 @@ async def put(call: Call, request: PutKey) -> dict[str, Any]:
     needs_majority=False,
 )
 async def delete(call: Call, request: WriteKey) -> dict[str, Any]:
-    """Delete a key of a store."""
+    """Delete a key of a store.
+
+    A CRDT is reset. Deleting a missing key succeeds.
+    """
     store, options = _store(call, request), await _options(call, request)
     return _receipt(await store.delete(request.key, **options))
 
@@ -437,7 +454,10 @@ class Promote(OneStore):
     response=StoreReceipt,
 )
 async def promote(call: Call, request: Promote) -> dict[str, Any]:
-    """Rewrite this host's value of a key as a strong write."""
+    """Rewrite this host's value of a key as a strong write.
+
+    This fails if the key holds a CRDT or has unresolved concurrent values.
+    """
     store, session = _store(call, request), await _session(call, request.session)
     receipt = await store.promote(
         request.key, session=session, timeout=call.timeout, request_id=call.valid_request_id
@@ -492,7 +512,10 @@ class Conflicts(Struct):
     waits=False,
 )
 async def list_conflicts(call: Call, request: ListConflicts) -> dict[str, Any]:
-    """List the conflicting updates that this host detected."""
+    """List the conflicting updates that this host detected.
+
+    Each has the winning value and up to 64 losers. Pass `next` as `after` to continue.
+    """
     from quorate.core.pagination import PageBudget
 
     after = _bytes_of(request.after, "after")

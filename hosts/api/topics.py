@@ -83,7 +83,10 @@ def _show_topics(body: Any, args: object) -> str:
     response=Topics,
 )
 async def list_topics(call: Call, request: ListTopics) -> Object:
-    """List the topics that have messages."""
+    """List the topics that have messages.
+
+    The response has only their names.
+    """
     import asyncio
 
     from quorate.hosts.topics.rows import topics_of
@@ -144,7 +147,10 @@ def _show_topic(body: Any, args: object) -> str:
     response=Topic,
 )
 async def info(call: Call, request: OneTopic) -> Object:
-    """Get a topic's retention, consumer groups and handlers."""
+    """Get a topic's retention, consumer groups and handlers.
+
+    Each consumer group has the numbers of its `waiting` and `taken` messages.
+    """
     return await call.host.topic(request.name).info(timeout=call.timeout)
 
 
@@ -163,7 +169,10 @@ class Keep(OneTopic):
     response=Topic,
 )
 async def set_retention(call: Call, request: Keep) -> Object:
-    """Set a topic's retention."""
+    """Set a topic's retention.
+
+    An omitted limit keeps its value.
+    """
     topic = call.host.topic(
         request.name,
         ttl=request.ttl,
@@ -213,7 +222,8 @@ class Published(Struct):
 async def publish(call: Call, request: Publish) -> Published:
     """Publish a message.
 
-    The `Idempotency-Key` becomes the message ID.
+    The write is eventual unless `consistency=strong` is given. The `Idempotency-Key` becomes the
+    message ID.
     """
     level: Any = request.consistency
     receipt = await call.host.topic(request.name).publish(
@@ -330,7 +340,8 @@ def _takes(call: Call) -> stateless_workers.StatelessWorkers:
 async def take(call: Call, request: TakeMessage) -> Object:
     """Wait for a message of a consumer group and take it.
 
-    See [consumers that use HTTP](topics.md#consumers-that-use-http).
+    Acknowledge or extend the message with its `token` within `ttl` seconds (30 by default).
+    `message` and `token` are null if none arrives by the deadline.
     """
     from quorate.core.retry import Retry
     from quorate.hosts.topics import attempts as claims
@@ -386,7 +397,10 @@ async def _end(call: Call, held: stateless_workers.Take, report: State) -> Curso
     audited=False,
 )
 async def done(call: Call, request: HeldMessage) -> Cursor:
-    """Acknowledge a taken message."""
+    """Acknowledge a taken message.
+
+    This works even after the TTL, and is safe to repeat.
+    """
     held = _held(request)
     return await _end(call, held, {"finished": [held.position]})
 
@@ -423,7 +437,10 @@ async def fail(call: Call, request: MessageFailed) -> Cursor:
     audited=False,
 )
 async def extend(call: Call, request: HeldMessage) -> Cursor:
-    """Restart the TTL of a taken message."""
+    """Restart the TTL of a taken message.
+
+    Returns 410 if the take has ended, in which case another consumer may have the message.
+    """
     held = _held(request)
     is_held = await _takes(call).is_held(held, call.timeout)
     if not (is_held and await call.host.leases.keep(held.lease, call.timeout)):
@@ -447,7 +464,10 @@ class ReleaseMessage(HeldMessage):
     audited=False,
 )
 async def release(call: Call, request: ReleaseMessage) -> Cursor:
-    """Return a taken message to its consumer group without counting an attempt."""
+    """Return a taken message to its consumer group without counting an attempt.
+
+    A token that no longer holds the message gets 200 and changes nothing.
+    """
     held = _held(request)
     return await _end(call, held, held.postponed(request.delay) if request.delay else {})
 
@@ -508,7 +528,10 @@ def _show_letters(body: Any, args: object) -> str:
     response=FailedMessages,
 )
 async def dead_letters(call: Call, request: ListFailedMessages) -> Object:
-    """List the messages that consumer groups have dead-lettered."""
+    """List the messages that consumer groups have dead-lettered.
+
+    Each has its value, its number of attempts, and the error in `why`.
+    """
     from quorate.hosts.topics import dead_letters as letters
 
     read = call.host.topic(request.name)._dead_page  # pyright: ignore[reportPrivateUsage]
@@ -564,7 +587,10 @@ def _show_forgotten(body: Any, args: object) -> str:
     command=Command("topic forget", "name listener", show=_show_forgotten),
 )
 async def forget(call: Call, request: OneListener) -> Forgotten:
-    """Delete a consumer group, or the handlers of an agent kind."""
+    """Delete a consumer group, or the handlers of an agent kind.
+
+    The group's dead letters are deleted too. `forgotten` is false if nothing had that name.
+    """
     topic = call.host.topic(request.name)
     return Forgotten(await topic.forget(request.listener, timeout=call.timeout))
 
@@ -584,7 +610,11 @@ class PurgedTopic(Struct):
     command=Command("topic purge", show="messages purged: {purged}"),
 )
 async def purge(call: Call, request: OneTopic) -> PurgedTopic:
-    """Delete a topic's messages, and keep its options, consumer groups and dead letters."""
+    """Delete a topic's messages, and keep its options, consumer groups and dead letters.
+
+    A consumer that has not read the messages gets `Compacted`. After a timeout, repeat the request
+    to finish.
+    """
     purge = call.host.topic(request.name).purge
     return PurgedTopic(await unless_finished(call, f"topic.purge\0{request.name}", purge))
 
@@ -603,6 +633,9 @@ class DeletedTopic(Struct):
     ),
 )
 async def delete(call: Call, request: OneTopic) -> DeletedTopic:
-    """Delete a topic with its messages, options, consumer groups and dead letters."""
+    """Delete a topic with its messages, options, consumer groups and dead letters.
+
+    Handlers in agents stay, and the name can be used again at once.
+    """
     delete = call.host.topic(request.name).delete
     return DeletedTopic(await unless_finished(call, f"topic.delete\0{request.name}", delete))
