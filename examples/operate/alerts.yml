@@ -109,3 +109,38 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A job has waited for 15 minutes in {{ $labels.queue }}. Start more workers."
+      - alert: QuorateRunsSuspended
+        expr: max by (job) (quorate_runs_suspended) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The current code cannot replay some runs. Run `quorate health` for the reasons, and deploy compatible code."
+      - alert: QuorateAgentClassMissing
+        expr: max by (job) (quorate_agents_without_class) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No host has the class of some agents. Run `quorate health` for its name, and deploy it."
+      - alert: QuorateLastingErrors
+        expr: quorate_lasting_errors > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Background work on host {{ $labels.host }} keeps failing. Run `quorate health` for the error."
+      - alert: QuorateDeadLetters
+        expr: increase(quorate_agents_dead_letters_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} has new dead letters. Run `quorate agent dead-letters` against that host."
+      - alert: QuorateStoreBacklog
+        expr: quorate_stores_replica_log_retained_bytes > 64 * 2 ^ 20
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} holds over 64 MiB of store updates for other hosts. Run `quorate store list` to see which host lacks them."
+      - alert: QuorateOverloaded
+        expr: sum by (job, host) (rate(quorate_overload_lines_refused_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} keeps refusing calls because of overload. Reduce the load, or add capacity."

@@ -189,3 +189,63 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, queue: ocr}
             exp_annotations: {summary: "A job has waited for 15 minutes in ocr. Start more workers."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_runs_suspended{job="quorate",host="a"}', values: 0x30 2x30}
+    alert_rule_test:
+      - {alertname: QuorateRunsSuspended, eval_time: 30m}
+      - alertname: QuorateRunsSuspended
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations: {summary: "The current code cannot replay some runs. Run `quorate health` for the reasons, and deploy compatible code."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_agents_without_class{job="quorate",host="a"}', values: 0x30 2x30}
+    alert_rule_test:
+      - {alertname: QuorateAgentClassMissing, eval_time: 30m}
+      - alertname: QuorateAgentClassMissing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations: {summary: "No host has the class of some agents. Run `quorate health` for its name, and deploy it."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_lasting_errors{job="quorate",host="a"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateLastingErrors, eval_time: 30m}
+      - alertname: QuorateLastingErrors
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Background work on host a keeps failing. Run `quorate health` for the error."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_agents_dead_letters_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+    alert_rule_test:
+      - {alertname: QuorateDeadLetters, eval_time: 30m}
+      - alertname: QuorateDeadLetters
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a has new dead letters. Run `quorate agent dead-letters` against that host."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_stores_replica_log_retained_bytes{job="quorate",host="a"}', values: 1000x30 100000000x30}
+    alert_rule_test:
+      - {alertname: QuorateStoreBacklog, eval_time: 30m}
+      - alertname: QuorateStoreBacklog
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a holds over 64 MiB of store updates for other hosts. Run `quorate store list` to see which host lacks them."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_overload_lines_refused_total{job="quorate",host="a"}', values: 0x30 10+10x30}
+    alert_rule_test:
+      - {alertname: QuorateOverloaded, eval_time: 30m}
+      - alertname: QuorateOverloaded
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a keeps refusing calls because of overload. Reduce the load, or add capacity."}
