@@ -308,8 +308,8 @@ _MESSAGE = "name method args* --text --consistency --request-id"
 async def call_agent(call: Call, request: CallAgent) -> Answer:
     """Call an agent and return the result, or stream it as server-sent events.
 
-    The result is in `answer`, and the agent must exist. With `tell`, the response is 202 and does
-    not confirm delivery.
+    The result is in `answer`. A missing agent returns 404, and an exception in the method 500.
+    With `tell`, the response is 202 and does not confirm delivery.
     """
     return Answer(await ask_or_tell(call, request))
 
@@ -387,8 +387,8 @@ class Stopped(Struct):
 async def stop(call: Call, request: StopAgent) -> Stopped:
     """Stop an agent.
 
-    This deletes its state, and also stops the agents that depend on it. Returns 404 if the agent
-    does not exist.
+    Its state is deleted unless its class sets `keep_state`, and the agents that depend on it also
+    stop. Returns 404 if the agent does not exist.
     """
     if not await call.host.agents.stop(request.name, request.reason, **call.change):
         raise NotFound(f"no agent {request.name!r} exists")

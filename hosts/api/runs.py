@@ -252,8 +252,8 @@ class StartRun(MethodCall):
 async def start(call: Call, request: StartRun) -> Id:
     """Start a run.
 
-    The agent must exist, and the method must be durable. The `Idempotency-Key` becomes the run ID.
-    The response does not wait for the result.
+    The method must be durable. Start the agent first, because the response is 202 even if it does
+    not exist. The `Idempotency-Key` becomes the run ID.
     """
     unsent, delay = _unsent(call, request), request.delay or 0
     run: handles.Run[Any] = await call.host.runs.start(
