@@ -34,6 +34,7 @@ WAYS = {
 
 
 class Echo(quorate.Agent):
+    @quorate.options(goal=quorate.within(ms=60_000))
     async def ping(self):
         return 1
 
@@ -125,6 +126,7 @@ def test_every_metric_that_alerts_board_and_manual_name_is_there(scraped):
         (EXAMPLES / "alerts.yml").read_text(),
         str(json.loads((EXAMPLES / "grafana.json").read_text())),
         manual.partition("\n## Metrics\n")[2].partition("### Former names")[0],
+        (ROOT / "docs/guide/monitoring.md").read_text(),
     ):
         named = set(re.findall(r"\bquorate_\w+", text))
         assert named and not named - there
@@ -142,3 +144,9 @@ def test_promtool_has_no_remark(scraped):
     for text in (*scraped["plain"][-3:], scraped["current"][0]):
         subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
     subprocess.run(["promtool", "test", "rules", "alerts_test.yml"], cwd=EXAMPLES, check=True)
+
+
+def test_the_manual_lists_every_alert():
+    alerts = re.findall(r"alert: (\w+)", (EXAMPLES / "alerts.yml").read_text())
+    manual = (ROOT / "docs/reference/monitoring.md").read_text()
+    assert re.findall(r"`(Quorate\w+)`", manual.partition("\n## Alerts\n")[2]) == alerts
