@@ -145,23 +145,23 @@ def _response(operation: Operation, status: int) -> dict[str, Any]:
 
 def _parameters(operation: Operation) -> list[Mapping[str, Any]]:
     fields = (one for one in operation.fields if one.where in ("path", "query", "header"))
-    return [
+    examples = EXAMPLES.get(operation.name, {}).get("parameters", {})
+    rows = [
         *(_parameter(operation, one) for one in fields),
         *([TIMEOUT] if operation.waits else []),
         *([IDEMPOTENCY_KEY] if operation.is_audited else []),
     ]
+    return [{**r, "example": examples[r["name"]]} if r["name"] in examples else r for r in rows]
 
 
 def _parameter(operation: Operation, field: Field) -> dict[str, Any]:
     is_segment = f"{{{field.name}}}" in operation.path
     word: Mapping[str, Any] = schema_of(Word) if field.where == "path" else {}
     default = {"default": field.default} if CAPPED in field.markers else {}
-    examples = EXAMPLES.get(operation.name, {}).get("parameters", {})
     return {
         "name": field.name,
         "in": field.where,
         "required": field.required,
         "description": field.about + (", with slashes encoded as %2F" if is_segment else ""),
         "schema": {**word, **schema_of(field.type), **default},
-        **({"example": examples[field.name]} if field.name in examples else {}),
     }

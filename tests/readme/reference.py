@@ -1,4 +1,4 @@
-"""Generates the manual's tables of operations and commands from `hosts/api`.
+"""Generates the manual's tables of operations, commands and metrics.
 
 `make reference` rewrites the pages, and `test_http_page.py` fails if they are out of date.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from quorate.hosts.admin.metrics import DESCRIPTIONS
 from quorate.hosts.api import table
 from quorate.hosts.api.operation import Operation
 from quorate.hosts.cli.parser import build
@@ -77,6 +78,15 @@ def command_page(text: str) -> str:
     return text
 
 
+def metrics_page(text: str) -> str:
+    """Replace everything after the introduction."""
+    text = text.partition("\n## ")[0]
+    for title, metrics in DESCRIPTIONS.items():
+        text += f"\n## {title}\n\n| Metric | Description |\n| --- | --- |\n"
+        text += "".join(_cells(f"`{name}`", _sentence(about)) for name, about in metrics.items())
+    return text
+
+
 def _sentence(text: str) -> str:
     return f"{text[0].upper()}{text[1:].removesuffix('.')}."
 
@@ -88,6 +98,7 @@ def _cells(*cells: str) -> str:
 PAGES: dict[str, Callable[[str], str]] = {
     "reference/http-api.md": http_page,
     "reference/command-line.md": command_page,
+    "reference/metrics.md": metrics_page,
 }
 
 if __name__ == "__main__":

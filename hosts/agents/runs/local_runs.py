@@ -307,7 +307,6 @@ class LocalRuns(Deliveries):
         if running.has_continued or running.journal.is_deleted:
             self._look_up(name, id_)
         elif run.status in OVER:
-            self._counts["done"] += 1
             self._spawn(self._close(name, id_), f"close run {id_}")
         else:
             waits = run.suspended and not run.cancelled and not running.journal.was_woken()
@@ -404,4 +403,5 @@ class LocalRuns(Deliveries):
         await super().wait_stopped()
 
     def statistics(self) -> dict[str, Any]:
-        return {**super().statistics(), "in_memory": len(self._live)}
+        ended = {f"{status}_total": self.ended[status] for status in ("done", "failed")}
+        return {**super().statistics(), **ended, "in_memory": len(self._live)}

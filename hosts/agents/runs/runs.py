@@ -6,6 +6,7 @@ One Raft command starts a run. From then on, the host of its agent executes it.
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
@@ -72,11 +73,12 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
             "host.agents.get(Writer, 'name').report('tea'), and its options by keyword"
         )
     if not isinstance(call, Invocation):
+        shown = "an ordinary call" if inspect.iscoroutine(call) else f"{call!r:.60}"
         if hasattr(call, "close"):
             cast(Any, call).close()
         raise UsageError(
             f"{what} takes the call of a method that is marked @quorate.durable, as in "
-            f"host.runs.start(writer.report('tea')), not {call!r:.60}"
+            f"host.runs.start(writer.report('tea')), not {shown}"
         )
     to, args, kwargs, start_child = call.taken() if starts else Invocation.taken(call)
     _, name, method, options = to

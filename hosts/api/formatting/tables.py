@@ -59,7 +59,7 @@ def health(body: Mapping[str, Any]) -> str:
 def versions(body: Mapping[str, Any]) -> str:
     """Format the hosts' releases and the cluster's command version, from the health result."""
     hosts = ", ".join(f"{host['id']} {host['version'] or 'unknown'}" for host in body["hosts"])
-    return line(f"Versions: {hosts}; command version {body['command_version']}.")
+    return line(f"Versions: {hosts or 'unknown'}; command version {body['command_version']}.")
 
 
 def _certificates(about: Mapping[str, Any]) -> Iterable[str]:

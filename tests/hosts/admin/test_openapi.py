@@ -10,7 +10,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 import quorate
-from quorate.hosts.admin.openapi import document
+from quorate.hosts.admin.openapi import EXAMPLES, document
 from quorate.hosts.admin.server import OPERATIONS
 from quorate.hosts.api.fields import Object
 from quorate.hosts.api.operation import EVENTS, JSON, PARAMETER
@@ -183,6 +183,56 @@ async def test_membership_operations_answer_as_documented(
         await ask("POST /v1/upgrade:finalize")
         await ask("DELETE /v1/members/{member}")
     assert (ask.asked, ask.wrong) == (NEED_OTHERS, [])
+
+
+class Cart(quorate.Agent):
+    kind = "cart"
+
+    async def add(self, sku: str, qty: int = 1) -> int:
+        return qty
+
+    @quorate.durable
+    async def checkout(self) -> str:
+        return await quorate.receive("payment")
+
+
+@scenario
+async def test_the_examples_work_on_a_real_host() -> None:
+    async with hosts(session_lease_s=600) as cluster, aiohttp.ClientSession() as http:
+        host = cluster.hosts["a"]
+        host.store("profiles")
+        host.agents.register(Cart)
+        await host.agents.ready(60)
+        answers = {}
+        for name in EXAMPLES:
+            operation = next(one for one in OPERATIONS if one.name == name)
+            path = operation.path.replace("+}", "}")
+            documented = PAGE["paths"][path][operation.method.lower()]
+            values = {"path": {}, "query": {"timeout": "60"}, "header": {}}
+            for parameter in documented["parameters"]:
+                if "example" in parameter:
+                    assert not faults(parameter["example"], parameter["schema"])
+                    values[parameter["in"]][parameter["name"]] = str(parameter["example"])
+            body = documented.get("requestBody", {}).get("content", {}).get(JSON, {}).get("example")
+            if name == "queues.done":
+                body = {**body, "token": answers["queues.take"]["job"]["token"]}
+            url = f"http://{host.admin_address}{path.format(**values['path'])}"
+            async with http.request(
+                operation.method, url, params=values["query"], headers=values["header"], json=body
+            ) as answer:
+                answers[name] = await answer.json()
+                assert answer.ok, (name, answers[name])
+            content = documented["responses"][str(operation.statuses[0])]["content"][JSON]
+            assert not faults(content["example"], content["schema"]), name
+    assert len(answers) >= 25
+
+
+def test_every_operation_has_a_description_that_needs_no_manual() -> None:
+    for methods in PAGE["paths"].values():
+        for operation in methods.values():
+            details = operation["description"].partition("\n\n")[0]
+            assert len(details.split()) > 4, operation["operationId"]
+            assert "](" not in details
 
 
 def test_every_answer_has_a_shape() -> None:

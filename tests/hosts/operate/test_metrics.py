@@ -18,7 +18,7 @@ import quorate
 from quorate.core.wire.port_allocator import free_addresses
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin import metric_names
-from quorate.hosts.admin.metrics import SCRAPER
+from quorate.hosts.admin.metrics import HELP, SCRAPER
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -97,6 +97,13 @@ def test_current_names_keep_the_conventions(scraped):
     assert not {f"{name}_total" for name in counts} - found.keys()
     for what in ("commit", "sync", "read", "ask"):
         assert re.search(rf'quorate_{what}_seconds_count{{host="a"}} [1-9]', scraped["current"][0])
+
+
+def test_every_metric_has_a_description(scraped):
+    shown = dict(re.findall(r"^# HELP (quorate_\w+) (.*)", "".join(scraped["current"]), re.M))
+    assert shown.keys() - HELP.keys() == set(), "add them to metric_descriptions.toml"
+    assert len(shown) > 300
+    assert all(text == HELP[name] != name.replace("_", " ") for name, text in shown.items())
 
 
 def test_a_scraper_gets_every_name_of_the_last_release(scraped):
