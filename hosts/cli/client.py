@@ -151,12 +151,13 @@ class AdminClient:
             tries -= 1
             await pause(FOLLOW_AGAIN_S)
 
-    async def lacks_route(self, path: str, problem: Problem) -> bool:
-        """Return whether a request for `path` failed because the host has no such route."""
+    async def _lacks_route(self, place: AdminAddress, request: Request, problem: Problem) -> bool:
+        """Return whether a request failed because the host has no such route."""
         if _is(problem, "not-found"):
             # A missing key has the same status and type, but its route answers OPTIONS with 405.
             try:
-                await self.ask("OPTIONS", path)
+                probe = Request("OPTIONS", request.target, self._headers)
+                (await self._begun(place, probe, self.timeout_s + SLACK_S)).close()
             except Problem as answer:
                 return _is(answer, "not-found")
         return problem.body.get("status") == 405
@@ -183,6 +184,11 @@ class AdminClient:
                 try:
                     exchange = await self._there_or_at_leader(place, request)
                 except Problem as problem:
+                    if await self._lacks_route(place, request, problem):
+                        route = f"{request.method} {request.target.partition('?')[0]}"
+                        detail = f"the host does not serve {route}: is its release older?"
+                        failed[place] = Problem({**problem.body, "detail": detail})
+                        continue
                     # A rejection here does not rule out an earlier attempt.
                     if not problem.unavailable:
                         raise doubt or problem from None
@@ -268,6 +274,7 @@ def _other_leader(asked: AdminAddress, problem: Problem) -> AdminAddress | None:
 
 def _of_all(failed: Mapping[AdminAddress, Problem]) -> Problem:
     """Combine the failures of all hosts into one problem, preferring a live host's error type."""
-    first = max(failed.values(), key=lambda problem: "status" in problem.body)
+    # A host that is down may have the route that the others lack.
+    first = max(failed.values(), key=lambda why: (why.unavailable, "status" in why.body))
     reasons = (f"{at}: {why}" if "status" in why.body else str(why) for at, why in failed.items())
     return first if len(failed) == 1 else Problem({**first.body, "detail": "; ".join(reasons)})

@@ -216,7 +216,6 @@ async def _send(
     client: AdminClient, operation: Operation, values: dict[str, Any], request_id: str | None
 ) -> Any:
     """Send each value where its field travels, and return the JSON response."""
-    from quorate.hosts.cli.client import Problem
 
     path: dict[str, str] = {}
     query: dict[str, object] = {}
@@ -234,13 +233,7 @@ async def _send(
     where = re.sub(r"\{(\w+)\+?\}", lambda found: segment(path[found[1]]), operation.path)
     returned = next((one for one in operation.fields if one.is_returned), None)
     header = returned.name if returned else ""
-    try:
-        answer, text = await client.ask_with(
-            operation.method, where, query=query, body=body, headers=headers, header=header
-        )
-    except Problem as problem:
-        if not await client.lacks_route(where, problem):
-            raise
-        detail = f"the host does not serve {operation.route}: is its release older?"
-        raise Problem({**problem.body, "detail": detail}) from problem
+    answer, text = await client.ask_with(
+        operation.method, where, query=query, body=body, headers=headers, header=header
+    )
     return {**answer, returned.attribute: text} if returned and text is not None else answer

@@ -74,9 +74,6 @@ async def ok_to_stop(args: argparse.Namespace, client: AdminClient) -> int:
                 return 0 if body["ok"] else 1
         except Problem as problem:  # the asked host may be restarting
             status = problem.body.get("status", 0)
-            if status == 404:
-                detail = f"{problem}. Check the ID, and do not ask a host of an earlier release"
-                raise Problem({**problem.body, "detail": detail}) from problem
             if 400 <= status < 500 or time.monotonic() >= until:
                 raise
         await pause(ASK_AGAIN_S)

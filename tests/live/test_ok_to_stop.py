@@ -44,7 +44,7 @@ def test_an_upgraded_host_answers_for_hosts_of_an_earlier_release(commit, tmp_pa
         return process
 
     def command(*words, via="a"):
-        return run_python(ROOT, "-m", "quorate", *words, "--admin", admins[via])
+        return run_python(ROOT, "-m", "quorate", *words, "--admin", ",".join(map(admins.get, via)))
 
     def check(host, *words):
         done = command("member", "ok-to-stop", host, "--json", *words)
@@ -58,7 +58,8 @@ def test_an_upgraded_host_answers_for_hosts_of_an_earlier_release(commit, tmp_pa
         start("a", ROOT)
         for name in "abc":
             assert check(name, "--wait", "60") == (0, [])
-        assert "earlier release" in command("member", "ok-to-stop", "a", via="b").stderr
+        assert "is its release older?" in command("member", "ok-to-stop", "a", via="b").stderr
+        assert command("member", "ok-to-stop", "a", "--wait", "60", via="bca").returncode == 0
         assert "not a member" in command("member", "ok-to-stop", "x", "--wait", "600").stderr
         assert command("hosts", "drain", "b").returncode == 0
 
