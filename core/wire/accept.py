@@ -349,9 +349,8 @@ class Listener:
             )
         except (OSError, TimeoutError) as error:  # ssl.SSLError is an OSError
             self._shared.counters.refuse(Code.AUTHENTICATION)
-            log.log(
-                self._shared.once(logging.WARNING, str(error)), "TLS handshake refused: %s", error
-            )
+            why = str(error) or "the other side hung up, perhaps rejecting this host's certificate"
+            log.log(self._shared.once(logging.WARNING, why), "TLS handshake refused: %s", why)
             inbound.abort()
         except BaseException:
             inbound.abort()

@@ -132,6 +132,13 @@ async def _connect_one(target: Target, protocol: asyncio.Protocol, shared: MeshS
         )
 
 
+def _hint(shared: MeshState) -> str:
+    """A host that rejects a TLS handshake closes the connection without giving a reason."""
+    if shared.certificates is None:
+        return "if it uses TLS, this host needs TLS too"
+    return "if it rejected this host's certificate, its log says why"
+
+
 def prepare(sock: socket.socket) -> None:
     """Disable Nagle's algorithm, and limit the unsent bytes in the kernel."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -281,7 +288,7 @@ class OutboundConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if not self._over:
             self._over = True
-            when = "" if self._established else " during the handshake"
+            when = "" if self._established else f" during the handshake ({_hint(self._shared)})"
             why = f": {exc}" if exc is not None else ""
             self._finish(ProtocolError(f"the connection was lost{when}{why}"))
 
@@ -308,11 +315,7 @@ class _Question(asyncio.Protocol):
         self._decoder.restrict(FROM_ACCEPTOR, shared.limits.handshake_frame_bytes_max)
         self.transport: asyncio.Transport | None = None
         self.over = asyncio.Event()
-        self.answer = (
-            "",
-            "it closed the connection: check that it is a host with a certificate of the same "
-            "authority",
-        )
+        self.answer = ("", f"it closed the connection ({_hint(shared)})")
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
         self.transport = transport

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError
+from quorate.core.tls_errors import explain_failures
 from quorate.core.wire.auth import MutualTls, ServerTls
 
 Password = Callable[[], str]
@@ -37,16 +38,20 @@ def _context(
     context.verify_mode = ssl.CERT_NONE if auth.ca is None else ssl.CERT_REQUIRED
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
+    files = f"cert={auth.cert} key={auth.key}"
     try:
         context.load_cert_chain(str(auth.cert), str(auth.key), password)
         if auth.ca is not None:
+            files = f"ca={auth.ca}"
             context.load_verify_locations(cafile=str(auth.ca))
-    except (OSError, ssl.SSLError) as error:
-        authority = "" if auth.ca is None else f" ca={auth.ca}"
-        raise ConfigError(
-            f"cannot use the TLS files cert={auth.cert} key={auth.key}{authority}: {error}"
-        ) from error
-    return context
+    except OSError as error:
+        problem = str(error)
+        if isinstance(error, ssl.SSLError):
+            problem = f"a file is not PEM, or holds the wrong kind of data ({error})"
+            if error.reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+                problem = f"the key does not match the certificate [{error.reason}]"
+        raise ConfigError(f"cannot use the TLS files {files}: {problem}") from error
+    return explain_failures(context, f"every host needs a certificate from the CA in {auth.ca}")
 
 
 def certified_ids(ssl_object: Any) -> frozenset[str]:

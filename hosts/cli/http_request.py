@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Self, TypeVar, cast
 from urllib.parse import urlsplit
 
 from quorate.core.errors import UsageError
+from quorate.core.tls_errors import explain_failures
 from quorate.hosts.cli.blocking import beside
 
 PIECE_BYTES = 1 << 20
@@ -162,9 +163,7 @@ class Exchange:
             return await beside(work, timeout_s)
         except (OSError, HTTPException, UnicodeError) as error:
             reason = str(error) or type(error).__name__
-            if isinstance(error, ssl.SSLCertVerificationError):
-                reason += " (pass --ca with the CA file that signed its certificate)"
-            elif isinstance(error, ConnectionResetError) and self._url.scheme == "http":
+            if isinstance(error, ConnectionResetError) and self._url.scheme == "http":
                 reason = "the host closed the connection (if it serves HTTPS, use https:// or --ca)"
             raise unreachable(self.place, reason, sent=sent) from error
 
@@ -189,6 +188,7 @@ class Exchange:
 def believing(ca: str | None) -> ssl.SSLContext:
     """Return a TLS context that trusts `ca`, or the system's CAs. Raises `UsageError`."""
     try:
-        return ssl.create_default_context(cafile=ca)
+        context = ssl.create_default_context(cafile=ca)
     except OSError as error:  # Includes ssl.SSLError.
         raise UsageError(f"the file {ca!r} of --ca cannot be used: {error}") from error
+    return explain_failures(context, "pass --ca with the CA file that signed it")

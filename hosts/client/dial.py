@@ -30,6 +30,7 @@ from quorate.core import platform, typed
 from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
 from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
+from quorate.core.tls_errors import explain_failures
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.outbound import look_up, prepare
@@ -252,7 +253,7 @@ class Dialler:
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
         ca = ca and checked_path(ca, "ca=")  # An empty string selects the system's authorities.
         try:
-            self._tls = True if ca is None else ssl.create_default_context(cafile=ca)
+            self._tls = None if ca is None else _tls_context(ca)
         except OSError as error:
             raise ConfigError(f"the file {str(ca)!r} of ca= cannot be used: {error}") from error
         self.silence_s = silence_s
@@ -338,11 +339,13 @@ class Dialler:
                 resolver=_Resolver(), use_dns_cache=False, socket_factory=_socket
             )
             self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
+        if address.tls and self._tls is None:
+            self._tls = _tls_context(None)
         ws = await self._http.ws_connect(
             f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
             protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
             headers=self._headers,
-            ssl=self._tls,
+            ssl=self._tls or True,
             server_hostname=address.name if address.tls else None,
             max_msg_size=frames.FRAME_BYTES_MAX,
         )
@@ -397,6 +400,11 @@ class _Resolver(aiohttp.ThreadedResolver):
         ]
 
 
+def _tls_context(ca: str | Path | None) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=ca)
+    return explain_failures(context, "pass the CA certificate's file as ca=")
+
+
 def _socket(found: tuple[Any, ...]) -> socket.socket:
     made = socket.socket(*found[:3])
     keep_from_children(made)
@@ -429,7 +437,9 @@ def _explained(error: Exception) -> Exception:
             return ConfigError(REFUSALS[error.status])
         return NotCommitted(f"it is not accepting clients (HTTP {error.status})")
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return ConfigError(f"{error.certificate_error} (pass the CA certificate's file as ca=)")
+        return ConfigError(str(error.certificate_error))
+    if isinstance(error, aiohttp.ClientConnectorSSLError):
+        return error.os_error
     if isinstance(error, aiohttp.ServerDisconnectedError):
         return NotCommitted("it closed the connection (if it serves HTTPS, use https:// or ca=)")
     if isinstance(error, aiohttp.ClientResponseError):
