@@ -1,4 +1,4 @@
-# Three hosts with TLS and tokens. The first start creates the certificates and tokens.
+# Three hosts with TLS and tokens, and Prometheus. The first start creates the keys and tokens.
 # Run these commands in this folder:
 #   docker compose up --wait
 #   docker compose run --rm cli health
@@ -29,6 +29,7 @@ x-host: &host
     - --admin-tls-cert=/keys/host.pem
     - --admin-tls-key=/keys/host.key
     - --admin-token-file=/keys/admin.token
+    - --operate-token-file=/keys/operate.token
     - --read-token-file=/keys/read.token
   depends_on:
     keys: {condition: service_completed_successfully}
@@ -47,6 +48,7 @@ services:
     user: "0"
     working_dir: /keys
     entrypoint: [sh, /keys.sh]
+    environment: {OWNER: "7400:7400"}
     network_mode: none
     volumes:
       - ./keys.sh:/keys.sh:ro
@@ -55,6 +57,7 @@ services:
       - keys-b:/keys/b
       - keys-c:/keys/c
       - keys-cli:/keys/cli
+      - keys-prometheus:/keys/prometheus
   a:
     <<: *host
     command: [--id=a]
@@ -78,6 +81,15 @@ services:
       QUORATE_ADMIN: a:7501,b:7501,c:7501
       QUORATE_CA: /keys/ca.pem
     volumes: ["keys-cli:/keys:ro"]
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    depends_on:
+      keys: {condition: service_completed_successfully}
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./alerts.yml:/etc/prometheus/alerts.yml:ro
+      - keys-prometheus:/keys:ro
 
 volumes:
   authority:
@@ -85,6 +97,7 @@ volumes:
   keys-b:
   keys-c:
   keys-cli:
+  keys-prometheus:
   data-a:
   data-b:
   data-c:

@@ -1,19 +1,36 @@
 #!/bin/sh
-# Used by compose.yaml. Creates missing certificates and tokens under this folder, renews
-# certificates that expire within 90 days, and gives each host only its own key.
+# Creates missing certificates and tokens under the current folder, and renews certificates that
+# expire within 90 days. Each host, the command and Prometheus get a folder with only their files.
+#   HOSTS      the host IDs (default: a b c)
+#   NAMESPACE  the Kubernetes namespace, whose DNS names are added to new certificates
+#   OWNER      the account that the hosts run under, if this script runs as root
 set -eu
 umask 077
+hosts=${HOSTS:-a b c}
+names="--name localhost --name quorate"
+if [ -n "${NAMESPACE:-}" ]; then
+    for name in quorate 'quorate-{id}-0.quorate-peers'; do
+        for suffix in "" ".$NAMESPACE" ".$NAMESPACE.svc" ".$NAMESPACE.svc.cluster.local"; do
+            names="$names --name $name$suffix"
+        done
+    done
+fi
+mkdir -p $hosts cli prometheus
 [ -e certs/ca.key ] || quorate certs init
 quorate certs renew --within 90
-for role in admin read; do
+for role in admin operate read; do
     [ -s "certs/$role.token" ] ||
         python -c "import secrets; print(secrets.token_hex(24))" > "certs/$role.token"
 done
-for id in a b c; do
-    [ -e "certs/$id.key" ] || quorate certs host "$id" --name localhost
-    cp -u certs/ca.pem certs/*.token "$id/"
-    cp -u "certs/$id.pem" "$id/host.pem"
-    cp -u "certs/$id.key" "$id/host.key"
+for id in $hosts; do
+    [ -e "certs/$id.key" ] || quorate certs host "$id" $names
+    cp certs/ca.pem certs/*.token "$id/"
+    cp "certs/$id.pem" "$id/host.pem"
+    cp "certs/$id.key" "$id/host.key"
 done
 cp certs/ca.pem certs/*.token cli/
-chown -R "${OWNER:-7400:7400}" a b c cli
+cp certs/ca.pem certs/read.token prometheus/
+if [ -n "${OWNER:-}" ]; then
+    chown -R "$OWNER" $hosts cli
+    chown -R 65534:65534 prometheus # the account of the Prometheus image
+fi

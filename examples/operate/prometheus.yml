@@ -1,4 +1,4 @@
-# Put alerts.yml, the cluster's ca.pem and the token of the `read` role next to this file.
+# Put alerts.yml next to this file, and the cluster's ca.pem and read.token into /keys.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -7,7 +7,9 @@ scrape_configs:
   - job_name: quorate
     scheme: https
     params: {names: [current]}
-    tls_config: {ca_file: ca.pem}
-    authorization: {credentials_file: read.token}
+    # Every host's certificate has the name quorate, so a target can be any name or IP address.
+    tls_config: {ca_file: /keys/ca.pem, server_name: quorate}
+    authorization: {credentials_file: /keys/read.token}
     static_configs:
-      - targets: ["a.example:7501", "b.example:7501", "c.example:7501"]
+      # In Kubernetes, use quorate-a-0.quorate-peers.NAMESPACE.svc:7501 and so on.
+      - targets: ["a:7501", "b:7501", "c:7501"]
