@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError
-from quorate.core.tls_errors import explain_failures
 from quorate.core.wire.auth import MutualTls, ServerTls
+from quorate.core.wire.tls_errors import explain_failures
 
 Password = Callable[[], str]
 """Returns the password of an encrypted key. Without one, OpenSSL prompts on the terminal."""

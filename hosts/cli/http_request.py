@@ -16,7 +16,6 @@ from typing import Any, NamedTuple, Self, TypeVar, cast
 from urllib.parse import urlsplit
 
 from quorate.core.errors import UsageError
-from quorate.core.tls_errors import explain_failures
 from quorate.hosts.cli.blocking import beside
 
 PIECE_BYTES = 1 << 20
@@ -187,6 +186,8 @@ class Exchange:
 
 def believing(ca: str | None) -> ssl.SSLContext:
     """Return a TLS context that trusts `ca`, or the system's CAs. Raises `UsageError`."""
+    from quorate.core.wire.tls_errors import explain_failures  # slow, and only HTTPS needs it
+
     try:
         context = ssl.create_default_context(cafile=ca)
     except OSError as error:  # Includes ssl.SSLError.

@@ -30,10 +30,10 @@ from quorate.core import platform, typed
 from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
 from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
-from quorate.core.tls_errors import explain_failures
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.outbound import look_up, prepare
+from quorate.core.wire.tls_errors import explain_failures
 from quorate.hosts.client import frames
 from quorate.hosts.client.auth_failures import RejectedHosts
 from quorate.hosts.client.values import pack, unpack
@@ -439,7 +439,7 @@ def _explained(error: Exception) -> Exception:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return ConfigError(str(error.certificate_error))
     if isinstance(error, aiohttp.ClientConnectorSSLError):
-        return error.os_error
+        return NotCommitted(str(error.__cause__ or error))
     if isinstance(error, aiohttp.ServerDisconnectedError):
         return NotCommitted("it closed the connection (if it serves HTTPS, use https:// or ca=)")
     if isinstance(error, aiohttp.ClientResponseError):

@@ -1,7 +1,6 @@
 """Makes the error of a failed TLS handshake name the mismatch and the remedy.
 
-Only the message changes. OpenSSL alone decides whether a certificate is accepted. This module is
-outside `wire` so that the command can use it without importing asyncio.
+Only the message changes. OpenSSL alone decides whether a certificate is accepted.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ def explain_failures(context: ssl.SSLContext, ca_remedy: str) -> ssl.SSLContext:
 
     def do_handshake(connection: Any, *args: Any) -> None:
         try:
-            type(connection).__base__.do_handshake(connection, *args)
+            connection.__class__.__base__.do_handshake(connection, *args)
         except ssl.SSLCertVerificationError as error:
             error.strerror = f"{_mismatch(error, connection, ca_remedy)} [{error.reason}]"
             raise
