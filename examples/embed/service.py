@@ -143,13 +143,13 @@ async def main() -> None:
         await host.ready(timeout=300)
         runner = web.AppRunner(await create_app(host), access_log=None, shutdown_timeout=2)
         await runner.setup()
+        reports = tasks.create_task(refresh_reports(host))
         try:
             name, _, port = (os.environ.get("HTTP") or LOCAL_HTTP[host.id]).rpartition(":")
             await web.TCPSite(runner, name, int(port)).start()
-            reports = tasks.create_task(refresh_reports(host))
             failure = await host.wait_stopped()  # SIGTERM cancels this wait
-            reports.cancel()
         finally:
+            reports.cancel()
             await runner.cleanup()
     raise SystemExit(f"the host has stopped: {failure}")
 

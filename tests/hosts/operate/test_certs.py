@@ -116,6 +116,6 @@ def test_the_options_of_an_example_make_a_host(name):
     text = (ROOT / "examples" / "operate" / name).read_text()
     text = re.sub(r"%i|\$\(HOST_ID\)", "a", re.sub("/keys/|/etc/quorate/", "certs/", text))
     text = text.replace("$(ADVERTISE)", "a:7400")
-    values = gather(build().parse_args(["host", *re.findall(r"--[a-z-]+=[^\s\]]+", text)]))
+    values = gather(build().parse_args(["host", *re.findall(r"--[a-z-]+=[^\s\],\"]+", text)]))
     settings = Host(values.pop("id"), **values).settings
     assert settings.tls and settings.admin_tls and settings.admin_token

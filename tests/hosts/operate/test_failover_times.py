@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
+from tests.hosts.client.cluster_support import until
 
 
 @pytest.mark.parametrize("raft_leader", [True, False])
@@ -15,13 +16,13 @@ async def test_failover_takes_about_one_lease(settings, lease_s, raft_leader):
         victim, b, c = sorted(hosts, key=lambda host: (host.leader == host.id) != raft_leader)
         config, now = await c.kv.follow("config/"), asyncio.get_running_loop().time
         await victim.lock("export").acquire()
-        await victim.election("reports").campaign().__aenter__()
+        # In its own task, because losing the leadership cancels the task that entered.
+        await asyncio.create_task(victim.election("reports").campaign().__aenter__())
         await victim.kill()
         began = now()
 
         await b.kv.put("config/discount", 10)
-        while "config/discount" not in config:
-            await asyncio.sleep(0.01)
+        await until(lambda: "config/discount" in config)
         assert now() - began < 2
 
         async def seconds_until_held(claim):
