@@ -17,7 +17,7 @@ from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
-PAGE = (ROOT / "docs/guide/security.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/security.md").read_text(encoding="utf-8")
 
 
 def test_the_security_table_names_only_existing_settings() -> None:
