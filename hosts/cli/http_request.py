@@ -186,7 +186,7 @@ class Exchange:
 
 def believing(ca: str | None) -> ssl.SSLContext:
     """Return a TLS context that trusts `ca`, or the system's CAs. Raises `UsageError`."""
-    from quorate.core.wire.tls_errors import explain_failures  # slow, and only HTTPS needs it
+    from quorate.core.wire.tls import explain_failures  # slow, and only HTTPS needs it
 
     try:
         context = ssl.create_default_context(cafile=ca)

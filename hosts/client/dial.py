@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
 import aiohttp
@@ -33,7 +33,7 @@ from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.outbound import look_up, prepare
-from quorate.core.wire.tls_errors import explain_failures
+from quorate.core.wire.tls import explain_failures
 from quorate.hosts.client import frames
 from quorate.hosts.client.auth_failures import RejectedHosts
 from quorate.hosts.client.values import pack, unpack
@@ -439,7 +439,7 @@ def _explained(error: Exception) -> Exception:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return ConfigError(str(error.certificate_error))
     if isinstance(error, aiohttp.ClientConnectorSSLError):
-        return NotCommitted(str(error.__cause__ or error))
+        return NotCommitted(str(cast("OSError", error).strerror))
     if isinstance(error, aiohttp.ServerDisconnectedError):
         return NotCommitted("it closed the connection (if it serves HTTPS, use https:// or ca=)")
     if isinstance(error, aiohttp.ClientResponseError):
