@@ -16,6 +16,8 @@ from quorate.core import aliases as _aliases
 from quorate.core.version import VERSION as __version__
 
 if TYPE_CHECKING:
+    from quorate import ai as ai
+    from quorate import sync as sync
     from quorate.consistency.cache.cache import Cache
     from quorate.consistency.cache.records import ComputationFailed
     from quorate.consistency.events.event import VersionConflict
@@ -452,15 +454,17 @@ __all__ = [
 ]
 
 
-def __getattr__(name: str) -> Any:
-    if name in ("ai", "sync"):  # submodules, which are not in __all__
-        return import_module(f"quorate.{name}")
-    home = _HOME_OF.get(name)
-    if home is None:
-        raise AttributeError(f"module 'quorate' has no attribute {name!r}")
-    found = getattr(import_module(home), name)
-    globals()[name] = found
-    return found
+if not TYPE_CHECKING:  # a type checker would accept every name, also a misspelt one
+
+    def __getattr__(name: str) -> Any:
+        if name in ("ai", "sync"):  # submodules, which are not in __all__
+            return import_module(f"quorate.{name}")
+        home = _HOME_OF.get(name)
+        if home is None:
+            raise AttributeError(f"module 'quorate' has no attribute {name!r}")
+        found = getattr(import_module(home), name)
+        globals()[name] = found
+        return found
 
 
 def __dir__() -> list[str]:

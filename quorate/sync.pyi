@@ -1,6 +1,7 @@
 """Made from the asynchronous faces by `make stub`: change those."""
 
 # pyright: reportIncompatibleMethodOverride=false, reportInvalidTypeVarUse=false
+# mypy: disable-error-code="assignment"
 
 import builtins
 from asyncio import AbstractEventLoop
@@ -27,12 +28,17 @@ from quorate.consistency.cache.options import Level as Level_
 from quorate.consistency.events.event import Event as Event_
 from quorate.consistency.events.event import Version
 from quorate.consistency.events.log import AppendReceipt, Place
-from quorate.consistency.events.log import Level as Level__
 from quorate.consistency.events.snapshot_policy import FoldFunction
 from quorate.consistency.store.conflicts import ConflictEntry
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import ReadLevel, StartFrom, UpdateLevel
+from quorate.consistency.store.levels import (
+    OnPartition,
+    PlainLevel,
+    ReadLevel,
+    StartFrom,
+    UpdateLevel,
+)
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.receipts import Receipt as Receipt_
 from quorate.consistency.store.tokens import Past
@@ -54,7 +60,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.pagination import Page
 from quorate.core.raft.members import Member
 from quorate.core.retry import Retry
-from quorate.core.typed import V
+from quorate.core.typed import D, V
 from quorate.hosts.agents.api.agents import A, C, Start
 from quorate.hosts.agents.api.listing import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
@@ -148,8 +154,8 @@ class Client:
         replicas: int | None = None,
         resolver: str | None = None,
         siblings_max: int = ...,
-        on_partition: str = "continue",
-        consistency: str = "eventual",
+        on_partition: OnPartition = "continue",
+        consistency: UpdateLevel = "eventual",
         durable: bool = True,
     ) -> Store[V]: ...
     def topic(
@@ -161,9 +167,12 @@ class Client:
         messages_max: int | None = None,
         bytes_max: int | None = None,
     ) -> Topic[V]: ...
+    @overload
     def queue(
-        self, name: str, *, type: Any = ..., **options: Unpack[QueueOptions]
-    ) -> Queue[Any]: ...
+        self, name: str, *, type: builtins.type[V], **options: Unpack[QueueOptions]
+    ) -> Queue[V]: ...
+    @overload
+    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
     def pipeline(
         self, name: str, *stages: Stage | Callable[[Any], Any], **options: Unpack[QueueOptions]
     ) -> Queue[Any]: ...
@@ -252,8 +261,8 @@ class Host(Client):
         merge: Callable[[builtins.list[Any]], Any] | None = None,
         merge_samples: builtins.list[Any] | None = None,
         siblings_max: int = ...,
-        on_partition: str = "continue",
-        consistency: str = "eventual",
+        on_partition: OnPartition = "continue",
+        consistency: UpdateLevel = "eventual",
         durable: bool = True,
     ) -> Store[V]: ...
     def session(self, token: bytes | None = None) -> Session: ...
@@ -351,36 +360,31 @@ class KV:
         self,
         key: str,
         *,
-        type: builtins.type[_T],
+        type: builtins.type[V] | None = None,
         level: Level = "linearizable",
-        default: Any = None,
         timeout: float | None = None,
-    ) -> _T: ...
+    ) -> V | None: ...
     @overload
     def get(
         self,
         key: str,
         *,
+        type: builtins.type[V] | None = None,
         level: Level = "linearizable",
-        default: Any = None,
+        default: _T,
         timeout: float | None = None,
-    ) -> Any: ...
+    ) -> V | _T: ...
     def get_record(
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Record | None: ...
-    @overload
     def get_many(
         self,
         keys: Iterable[str],
         *,
-        type: builtins.type[_T],
+        type: builtins.type[V] | None = None,
         level: Level = "linearizable",
         timeout: float | None = None,
-    ) -> dict[str, _T]: ...
-    @overload
-    def get_many(
-        self, keys: Iterable[str], *, level: Level = "linearizable", timeout: float | None = None
-    ) -> dict[str, Any]: ...
+    ) -> dict[str, V]: ...
     def range(
         self,
         prefix: str = "",
@@ -563,9 +567,12 @@ class Agents:
     def get(self, cls: str, name: str, **start: Unpack[Start]) -> Any: ...
     @property
     def runs(self) -> Runs: ...
+    @overload
     def queue(
-        self, name: str, *, type: Any = ..., **options: Unpack[QueueOptions]
-    ) -> Queue[Any]: ...
+        self, name: str, *, type: builtins.type[V], **options: Unpack[QueueOptions]
+    ) -> Queue[V]: ...
+    @overload
+    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
     def pipeline(
         self, name: str, *stages: Stage | Callable[[Any], Any], **options: Unpack[QueueOptions]
     ) -> Queue[Any]: ...
@@ -736,7 +743,7 @@ class Store(Generic[V]):
     def update(
         self,
         key: str,
-        fn: Callable[[Any], Any],
+        fn: Callable[[Any], V],
         *,
         default: Any = None,
         start_from: StartFrom = "strong",
@@ -746,7 +753,7 @@ class Store(Generic[V]):
     def cas(
         self,
         key: str,
-        value: Any,
+        value: V,
         *,
         version: int,
         timeout: float | None = None,
@@ -772,18 +779,19 @@ class Store(Generic[V]):
         **options: Unpack[UpdateOptions],
     ) -> Receipt_: ...
     @overload
-    def get(
-        self,
-        key: str,
-        *,
-        type: builtins.type[_T],
-        default: Any = None,
-        **options: Unpack[ReadOptions],
-    ) -> _T: ...
+    def get(self, key: str, **options: Unpack[ReadOptions]) -> V | None: ...
     @overload
-    def get(self, key: str, *, default: Any = None, **options: Unpack[ReadOptions]) -> V: ...
-    def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry: ...
-    def siblings(self, key: str, **options: Unpack[ReadOptions]) -> builtins.list[Any]: ...
+    def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
+    @overload
+    def get(
+        self, key: str, *, type: builtins.type[_T], **options: Unpack[ReadOptions]
+    ) -> _T | None: ...
+    @overload
+    def get(
+        self, key: str, *, type: builtins.type[_T], default: D, **options: Unpack[ReadOptions]
+    ) -> _T | D: ...
+    def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]: ...
+    def siblings(self, key: str, **options: Unpack[ReadOptions]) -> builtins.list[V]: ...
     def read_crdt(
         self, key: str, kind: str, among: Among = None, **options: Unpack[ReadOptions]
     ) -> Any: ...
@@ -796,11 +804,11 @@ class Store(Generic[V]):
     @property
     def local(self) -> LocalLayer: ...
     @property
-    def shared(self) -> Layer: ...
+    def shared(self) -> Layer[V]: ...
     @property
-    def persistent(self) -> Layer: ...
+    def persistent(self) -> Layer[V]: ...
     def events(
-        self, name: str, *, consistency: str | None = None, snapshot_every: int = 100
+        self, name: str, *, consistency: PlainLevel | None = None, snapshot_every: int = 100
     ) -> EventLog: ...
     def g_counter(self, key: str) -> GCounter: ...
     def pn_counter(self, key: str) -> PnCounter: ...
@@ -834,11 +842,11 @@ class Topic(Generic[_T]):
     def purge(self, *, timeout: float | None = None) -> int: ...
     def delete(self, *, timeout: float | None = None) -> bool: ...
 
-class Queue(Generic[_T]):
+class Queue(Generic[V]):
     name: str
     def put(
         self,
-        value: _T,
+        value: V,
         *,
         priority: Literal["high", "normal", "low"] = "normal",
         delay: float = 0,
@@ -846,10 +854,10 @@ class Queue(Generic[_T]):
         expires: float | None = None,
         delivery: Literal["exactly_once"] | None = None,
         **change: Unpack[WriteKeywords],
-    ) -> Job[_T]: ...
+    ) -> Job[V]: ...
     def put_many(
         self,
-        values: Iterable[_T],
+        values: Iterable[V],
         *,
         priority: Literal["high", "normal", "low"] = "normal",
         delay: float = 0,
@@ -857,19 +865,19 @@ class Queue(Generic[_T]):
         expires: float | None = None,
         delivery: Literal["exactly_once"] | None = None,
         **change: Unpack[WriteKeywords],
-    ) -> Sequence_[Job[_T]]: ...
-    def take(self, *, ttl: float | None = None, wait: bool = True) -> _Stream[Job[_T]]: ...
+    ) -> Sequence_[Job[V]]: ...
+    def take(self, *, ttl: float | None = None, wait: bool = True) -> _Stream[Job[V]]: ...
     def work(
         self,
-        fn: Callable[[_T], Any] | None = None,
+        fn: Callable[[V], Any] | None = None,
         *,
         concurrency: int = 1,
         timeout: float | None = None,
         ttl: float = ...,
         grace: float | None = None,
     ) -> None: ...
-    def get(self, id: str, *, timeout: float | None = None) -> Job[_T]: ...
-    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[_T]]: ...
+    def get(self, id: str, *, timeout: float | None = None) -> Job[V]: ...
+    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[V]]: ...
     def describe(self, *, timeout: float | None = None) -> dict[str, Any]: ...
     def purge(self, *, status: str = "waiting", timeout: float | None = None) -> int: ...
     def delete(self, *, timeout: float | None = None) -> None: ...
@@ -964,11 +972,11 @@ class Cache:
     def get(
         self,
         key: str,
-        default: Any = None,
+        default: D = None,
         *,
         level: Level_ | None = None,
         timeout: float | None = None,
-    ) -> Any: ...
+    ) -> Any | D: ...
     def invalidate(self, key: str, **change: Unpack[WriteKeywords]) -> Applied: ...
     def clear(self, **change: Unpack[WriteKeywords]) -> None: ...
     def close(self, *, give_up: bool = True) -> None: ...
@@ -1101,20 +1109,25 @@ class Conflicts:
 
 class LocalLayer:
     def put(self, key: str, value: Any) -> None: ...
-    def get(self, key: str, default: Any = None) -> Any: ...
+    def get(self, key: str, default: D = None) -> Any | D: ...
     def update(self, key: str, fn: Callable[[Any], Any], default: Any = None) -> Any: ...
     def delete(self, key: str) -> bool: ...
     def clear(self) -> None: ...
     def keys(self) -> builtins.list[str]: ...
     def statistics(self) -> dict[str, object]: ...
 
-class Layer:
-    def put(self, key: str, value: Any, **options: Any) -> Any: ...
-    def get(self, key: str, default: Any = None, **options: Any) -> Any: ...
+class Layer(Generic[V]):
+    def put(self, key: str, value: V, **options: Unpack[UpdateOptions]) -> Any: ...
+    def get(self, key: str, default: D = None, **options: Unpack[ReadOptions]) -> V | D: ...
     def update(
-        self, key: str, fn: Callable[[Any], Any], *, default: Any = None, **options: Any
+        self,
+        key: str,
+        fn: Callable[[Any], V],
+        *,
+        default: Any = None,
+        **options: Unpack[UpdateOptions],
     ) -> Any: ...
-    def delete(self, key: str, **options: Any) -> Any: ...
+    def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Any: ...
 
 class EventLog:
     name: str
@@ -1122,7 +1135,7 @@ class EventLog:
         self,
         event: Any,
         *,
-        consistency: Level__ | None = None,
+        consistency: PlainLevel | None = None,
         correlation_id: str | None = None,
         by: str | None = None,
         event_id: str | None = None,
@@ -1138,20 +1151,25 @@ class EventLog:
         to: Place = None,
         *,
         after: Place = None,
-        level: Any = None,
+        level: ReadLevel | None = None,
         session: Any = None,
         limit: int = 1000,
         timeout: float | None = None,
     ) -> builtins.list[Event_]: ...
     def version(
-        self, *, level: Any = None, session: Any = None, timeout: float | None = None
+        self, *, level: ReadLevel | None = None, session: Any = None, timeout: float | None = None
     ) -> int | Version: ...
     @staticmethod
     def version_of(
         events: builtins.list[Event_], before: Mapping[str, int] | None = None
     ) -> Version: ...
     def watch(
-        self, from_: Place = None, *, after: Place = None, level: Any = None, session: Any = None
+        self,
+        from_: Place = None,
+        *,
+        after: Place = None,
+        level: ReadLevel | None = None,
+        session: Any = None,
     ) -> Iterator[Event_]: ...
     def rebuild(
         self,
@@ -1159,7 +1177,7 @@ class EventLog:
         initial: Any = None,
         *,
         at: Place | Literal["latest"] = "latest",
-        level: Any = None,
+        level: ReadLevel | None = None,
         session: Any = None,
         name: str | None = None,
         fold_version: int = 0,
@@ -1224,7 +1242,7 @@ class LwwRegister:
     def set(self, value: Any, **options: Unpack[UpdateOptions]) -> Receipt_: ...
     empty: Any
     key: str
-    def value(self, **options: Unpack[ReadOptions]) -> Any: ...
+    def value(self, **options: Unpack[ReadOptions]) -> Any | None: ...
     @classmethod
     def fresh(cls) -> Any: ...
     def reset(self, **options: Unpack[UpdateOptions]) -> Receipt_: ...

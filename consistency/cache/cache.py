@@ -39,7 +39,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
 from quorate.core.tasks import end_tasks, shield
-from quorate.core.typed import results
+from quorate.core.typed import D, results
 
 T = TypeVar("T")
 ENDING_S = 1.0
@@ -178,11 +178,11 @@ class Cache:
     async def get(
         self,
         key: str,
-        default: Any = None,
+        default: D = None,
         *,
         level: Level | None = None,
         timeout: float | None = None,
-    ) -> Any:
+    ) -> Any | D:
         """Return the cached value of a key, without computing it.
 
         Args:

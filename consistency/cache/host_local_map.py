@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.typed import D
 
 ENTRIES_MAX = 1_000_000
 
@@ -38,7 +39,7 @@ class LocalLayer:
             raise LimitExceeded(f"the local layer holds {self._entries_max} keys already")
         self._values[key] = value
 
-    def get(self, key: str, default: Any = None) -> Any:
+    def get(self, key: str, default: D = None) -> Any | D:
         """Look up a key.
 
         Args:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Protocol
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, Protocol, Unpack
+
+from quorate.consistency.store.options import ReadOptions, UpdateOptions
+from quorate.core.typed import D, V
 
 
 class Writable(Protocol):
@@ -17,7 +20,7 @@ class Writable(Protocol):
     async def delete(self, key: str, **options: Any) -> Any: ...
 
 
-class Layer:
+class Layer(Generic[V]):
     """A view of a store with different default options, such as `store.shared`.
 
     All layers address the same keys as the store. Options of a call override the layer's.
@@ -27,14 +30,14 @@ class Layer:
         self._store = store
         self._defaults = defaults
 
-    def _options(self, given: dict[str, Any]) -> dict[str, Any]:
+    def _options(self, given: Mapping[str, Any]) -> dict[str, Any]:
         merged = {**self._defaults, **given}
         waits = given.get("session") is not None or given.get("wait_for", 1) > 1
         if (waits or merged.get("consistency") == "strong") and "durable" not in given:
             merged.pop("durable", None)  # these options require a durable update
         return merged
 
-    async def put(self, key: str, value: Any, **options: Any) -> Any:
+    async def put(self, key: str, value: V, **options: Unpack[UpdateOptions]) -> Any:
         """Write a value, like `Store.put` with this layer's defaults.
 
         Args:
@@ -52,7 +55,7 @@ class Layer:
         """
         return await self._store.put(key, value, **self._options(options))
 
-    async def get(self, key: str, default: Any = None, **options: Any) -> Any:
+    async def get(self, key: str, default: D = None, **options: Unpack[ReadOptions]) -> V | D:
         """Read a value, like `Store.get`.
 
         Args:
@@ -70,7 +73,12 @@ class Layer:
         return await self._store.get(key, default=default, **options)
 
     async def update(
-        self, key: str, fn: Callable[[Any], Any], *, default: Any = None, **options: Any
+        self,
+        key: str,
+        fn: Callable[[Any], V],
+        *,
+        default: Any = None,
+        **options: Unpack[UpdateOptions],
     ) -> Any:
         """Apply a function to a value, like `Store.update` with this layer's defaults.
 
@@ -91,7 +99,7 @@ class Layer:
         """
         return await self._store.update(key, fn, default=default, **self._options(options))
 
-    async def delete(self, key: str, **options: Any) -> Any:
+    async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Any:
         """Delete a key, like `Store.delete` with this layer's defaults.
 
         Args:
@@ -107,7 +115,7 @@ class Layer:
         """
         return await self._store.delete(key, **self._options(options))
 
-    def __call__(self, **defaults: Any) -> Layer:
+    def __call__(self, **defaults: Unpack[UpdateOptions]) -> Layer[V]:
         """Return a layer with additional defaults, as in `store.shared(durable=True)`."""
         return Layer(self._store, **{**self._defaults, **defaults})
 

@@ -15,12 +15,12 @@ from quorate.consistency.events.notifier import Notifier
 from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
+from quorate.consistency.store.levels import PlainLevel, ReadLevel
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
 from quorate.core.errors import Stopped, UsageError
 from quorate.core.retry import Retry
 
-Level = Literal["strong", "session", "eventual"]
 READ_EVENTS_MAX = 10_000
 SNAPSHOT_EVERY_EVENTS = 100
 LOOKUP_RATIO = 0.1
@@ -122,7 +122,7 @@ class EventLog:
         self,
         event: Any,
         *,
-        consistency: Level | None = None,
+        consistency: PlainLevel | None = None,
         correlation_id: str | None = None,
         by: str | None = None,
         event_id: str | None = None,
@@ -237,7 +237,7 @@ class EventLog:
         to: Place = None,
         *,
         after: Place = None,
-        level: Any = None,
+        level: ReadLevel | None = None,
         session: Any = None,
         limit: int = 1000,
         timeout: float | None = None,
@@ -280,7 +280,7 @@ class EventLog:
         return found
 
     async def version(
-        self, *, level: Any = None, session: Any = None, timeout: float | None = None
+        self, *, level: ReadLevel | None = None, session: Any = None, timeout: float | None = None
     ) -> int | Version:
         """Read the current version of the log.
 
@@ -322,7 +322,7 @@ class EventLog:
         from_: Place = None,
         *,
         after: Place = None,
-        level: Any = None,
+        level: ReadLevel | None = None,
         session: Any = None,
     ) -> AsyncGenerator[Event]:
         """Iterate over events, and wait for new ones.
@@ -373,7 +373,7 @@ class EventLog:
         initial: Any = None,
         *,
         at: Place | Literal["latest"] = "latest",
-        level: Any = None,
+        level: ReadLevel | None = None,
         session: Any = None,
         name: str | None = None,
         fold_version: int = 0,

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable
 from copy import copy
-from typing import Any, Protocol, Unpack
+from typing import Any, Generic, Protocol, Unpack
 
 from quorate.consistency.crdt.values import alike, as_stored
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.errors import UsageError
+from quorate.core.typed import V
 
 
 class CrdtLocation(Protocol):
@@ -83,7 +84,7 @@ class FieldLocation:
         return f"{self.map}[{self.field!r}]"
 
 
-class Handle:
+class Handle(Generic[V]):
     """The base class of CRDT handles.
 
     Updates use the `crdt` level, or `session` with a session. `empty` is the value of a key that
@@ -103,7 +104,7 @@ class Handle:
         self.key = key
         self._place = place
 
-    async def value(self, **options: Unpack[ReadOptions]) -> Any:
+    async def value(self, **options: Unpack[ReadOptions]) -> V:
         """Read the merged value.
 
         Args:
@@ -283,7 +284,7 @@ class OrSet(TwoPhaseSet):
         return await self._operate("clear", [], options)
 
 
-class LwwRegister(Handle):
+class LwwRegister(Handle[Any | None]):
     """A register that holds one value. Of concurrent writes, the last by timestamp wins."""
 
     kind = "lww_register"

@@ -6,6 +6,8 @@ from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import UsageError
 
+PlainLevel = Literal["strong", "session", "eventual"]
+"""The update levels of values that are not CRDTs."""
 UpdateLevel = Literal["strong", "session", "eventual", "crdt"]
 ReadLevelName = Literal["linearizable", "session", "local"]
 OnPartition = Literal["pause", "continue", "degraded"]

@@ -6,11 +6,12 @@ callers never use it.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, Protocol
+from typing import Generic, NamedTuple, Protocol
 
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.tokens import Past
 from quorate.core.tuples import maker
+from quorate.core.typed import V
 
 
 class Version(NamedTuple):
@@ -82,12 +83,12 @@ StoreReceipt = Receipt
 new_receipt, new_version, new_past = maker(Receipt), maker(Version), maker(Past)
 
 
-class Entry(NamedTuple):
+class Entry(NamedTuple, Generic[V]):
     """A key's value and metadata, as returned by `Store.get_entry`."""
 
     key: str
     exists: bool
-    value: Any
+    value: V | None
     """The decoded value, or None if the key does not exist."""
     version: Version | None
     """None if the host has no record of the key."""
@@ -99,7 +100,7 @@ class Entry(NamedTuple):
     """True for a linearizable read that was served locally during a network partition, and for a
     bounded read whose bound does not cover the writes of unreachable hosts.
     """
-    siblings: tuple[Any, ...]
+    siblings: tuple[V, ...]
     """All concurrent values, newest first. Without a conflict, there is at most one."""
     host: str
     """The host that served the read."""

@@ -16,7 +16,7 @@ from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among, Keyspace, check_key
-from quorate.consistency.store.levels import StartFrom, UpdateLevel, starts_from_newest
+from quorate.consistency.store.levels import PlainLevel, StartFrom, UpdateLevel, starts_from_newest
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.options import (
     Defaults,
@@ -36,7 +36,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.retry import Retry
-from quorate.core.typed import V
+from quorate.core.typed import D, V
 from quorate.core.value_checks import check_text
 
 T = TypeVar("T")
@@ -136,7 +136,7 @@ class Store(TypedKeys, Generic[V]):
     async def update(
         self,
         key: str,
-        fn: Callable[[Any], Any],
+        fn: Callable[[Any], V],
         *,
         default: Any = None,
         start_from: StartFrom = "strong",
@@ -194,7 +194,7 @@ class Store(TypedKeys, Generic[V]):
     async def cas(
         self,
         key: str,
-        value: Any,
+        value: V,
         *,
         version: int,
         timeout: float | None = None,
@@ -302,11 +302,15 @@ class Store(TypedKeys, Generic[V]):
     # --- reads ------------------------------------------------------------------------------------
 
     @overload
-    async def get(
-        self, key: str, *, type: type[T], default: Any = None, **options: Unpack[ReadOptions]
-    ) -> T: ...
+    async def get(self, key: str, **options: Unpack[ReadOptions]) -> V | None: ...
     @overload
-    async def get(self, key: str, *, default: Any = None, **options: Unpack[ReadOptions]) -> V: ...
+    async def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
+    @overload
+    async def get(self, key: str, *, type: type[T], **options: Unpack[ReadOptions]) -> T | None: ...
+    @overload
+    async def get(
+        self, key: str, *, type: type[T], default: D, **options: Unpack[ReadOptions]
+    ) -> T | D: ...
     async def get(
         self,
         key: str,
@@ -363,7 +367,7 @@ class Store(TypedKeys, Generic[V]):
             raise siblings_error(self._core.what(key), view, self._defaults.siblings_max)
         return self._shown(key, view.value, default)
 
-    async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry:
+    async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]:
         """Read a key with its version and its concurrent values.
 
         Unlike `get`, this method returns the newest value if there is a conflict.
@@ -393,7 +397,7 @@ class Store(TypedKeys, Generic[V]):
             seen.host,
         )
 
-    async def siblings(self, key: str, **options: Unpack[ReadOptions]) -> list[Any]:
+    async def siblings(self, key: str, **options: Unpack[ReadOptions]) -> list[V]:
         """Read all concurrent values of a key. The next write of the key replaces them.
 
         Args:
@@ -495,17 +499,17 @@ class Store(TypedKeys, Generic[V]):
         return self._parts.local
 
     @property
-    def shared(self) -> Layer:
+    def shared(self) -> Layer[V]:
         """A view of the store whose updates are eventual and are acknowledged from memory."""
         return shared(self)
 
     @property
-    def persistent(self) -> Layer:
+    def persistent(self) -> Layer[V]:
         """A view of the store whose updates are on disk before they are acknowledged."""
         return persistent(self)
 
     def events(
-        self, name: str, *, consistency: str | None = None, snapshot_every: int = 100
+        self, name: str, *, consistency: PlainLevel | None = None, snapshot_every: int = 100
     ) -> EventLog:
         """Open an event log in this store.
 

@@ -524,20 +524,20 @@ class KV:
         self,
         key: str,
         *,
-        type: type[T],
+        type: type[V] | None = None,
         level: Level = "linearizable",
-        default: Any = None,
         timeout: float | None = None,
-    ) -> T: ...
+    ) -> V | None: ...
     @overload
     async def get(
         self,
         key: str,
         *,
+        type: type[V] | None = None,
         level: Level = "linearizable",
-        default: Any = None,
+        default: T,
         timeout: float | None = None,
-    ) -> Any: ...
+    ) -> V | T: ...
     async def get(
         self,
         key: str,
@@ -593,27 +593,14 @@ class KV:
             row = await self._group.large.current_row(row, self._ns, timeout)
         return None if row is None else record_of(row)
 
-    @overload
     async def get_many(
         self,
         keys: Iterable[str],
         *,
-        type: type[T],
+        type: type[V] | None = None,
         level: Level = "linearizable",
         timeout: float | None = None,
-    ) -> dict[str, T]: ...
-    @overload
-    async def get_many(
-        self, keys: Iterable[str], *, level: Level = "linearizable", timeout: float | None = None
-    ) -> dict[str, Any]: ...
-    async def get_many(
-        self,
-        keys: Iterable[str],
-        *,
-        type: type[Any] | None = None,
-        level: Level = "linearizable",
-        timeout: float | None = None,
-    ) -> dict[str, Any]:
+    ) -> dict[str, V]:
         """Read the values of several keys at one revision, in one round trip.
 
         Args:

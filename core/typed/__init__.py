@@ -24,8 +24,11 @@ if TYPE_CHECKING:
 
     V = typing_extensions.TypeVar("V", default=Any)
     """The type given as `type=`, or `Any` if that is omitted."""
+    D = typing_extensions.TypeVar("D", default=None)
+    """The type given as `default=`, or None if that is omitted."""
 else:
     V = TypeVar("V")
+    D = TypeVar("D")
 T = TypeVar("T")
 
 MISSING: Final = object()

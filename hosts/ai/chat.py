@@ -29,7 +29,7 @@ from quorate.core.errors import (
     Refused,
     UsageError,
 )
-from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.agents.api.agent import Agent, AgentServices, ClassLevel
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
@@ -138,7 +138,8 @@ class Chat(Agent):
 
     _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
-    consistency = "strong"
+    consistency: ClassVar[ClassLevel] = "strong"
+    """The default level of writes to `self.state`."""
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()

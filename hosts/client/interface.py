@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack, overload
 
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.group.barriers import Barrier
@@ -18,6 +18,7 @@ from quorate.core.group.locks import Lock, check_slots, slots_of_lock
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
+    from quorate.consistency.store.levels import OnPartition, UpdateLevel
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
     from quorate.core.group.kv import KV
@@ -242,8 +243,8 @@ class Client(ABC):
         replicas: int | None = None,
         resolver: str | None = None,
         siblings_max: int = ...,
-        on_partition: str = "continue",
-        consistency: str = "eventual",
+        on_partition: OnPartition = "continue",
+        consistency: UpdateLevel = "eventual",
         durable: bool = True,
     ) -> Store[V]:
         """Open a replicated store, and create it on first use.
@@ -300,9 +301,11 @@ class Client(ABC):
         """
         return self._topic(name, type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max)
 
-    def queue(
-        self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]
-    ) -> Queue[Any]:
+    @overload
+    def queue(self, name: str, *, type: type[V], **options: Unpack[QueueOptions]) -> Queue[V]: ...
+    @overload
+    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
+    def queue(self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]) -> Queue:
         """Create a handle for a job queue.
 
         Args:

@@ -97,7 +97,7 @@ class AgentHooks:
     `split_brain` continues on both sides without strong writes, and merges the state afterwards.
     """
     consistency: ClassVar[str] = "eventual"
-    """The default level of writes to `self.state`: `strong`, `session` or `eventual`."""
+    """`Agent` declares this again, with the valid levels."""
     keep_state: ClassVar[bool] = False
     """Whether a new agent inherits the state of a dead agent with the same name."""
     idle_after_s: ClassVar[float | None] = 600.0

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
 
 from quorate.core import tracing, typed
 from quorate.core.errors import (
@@ -25,6 +25,7 @@ from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
+from quorate.core.typed import V
 from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from quorate.hosts.model.turn import Turn
     from quorate.hosts.queues.job_service import Jobs
 
-T = TypeVar("T")
 TAKE_TTL_S: Final = 30.0
 WORK_TTL_S: Final = 10.0
 RETRIES_AT_ONCE: Final = 200
@@ -67,7 +67,7 @@ def _on(retry: Retry | None) -> str:
     return "" if retry is None else retry_fields(retry)[3]
 
 
-class Queue(Generic[T]):
+class Queue(Generic[V]):
     """A durable job queue. Get one from `host.queue(name)` or `host.pipeline(name, ...)`.
 
     Any host or client can put and process jobs. A job runs again if its worker dies, so handlers
@@ -140,7 +140,7 @@ class Queue(Generic[T]):
 
     async def put(
         self,
-        value: T,
+        value: V,
         *,
         priority: Literal["high", "normal", "low"] = "normal",
         delay: float = 0,
@@ -148,7 +148,7 @@ class Queue(Generic[T]):
         expires: float | None = None,
         delivery: Literal["exactly_once"] | None = None,
         **change: Unpack[WriteKeywords],
-    ) -> Job[T]:
+    ) -> Job[V]:
         """Add a job, and wait until a majority of the hosts has it on disk.
 
         Args:
@@ -186,11 +186,11 @@ class Queue(Generic[T]):
             return RunJob(self._home, {"id": id_, "data": data, "key": key})
         return await put(change)
 
-    async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[T]:
+    async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
 
-        async def attempt(left_s: float) -> Job[T]:
+        async def attempt(left_s: float) -> Job[V]:
             if self._unsaid:
                 left_s = await self._declare_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, options):
@@ -205,7 +205,7 @@ class Queue(Generic[T]):
             error.request_id = id_
             raise
 
-    async def _stored_job(self, view: View, timeout: float | None) -> Job[T]:
+    async def _stored_job(self, view: View, timeout: float | None) -> Job[V]:
         """Return the job that a put found, and fetch its value if the answer did not have it."""
         if "data" in view and not is_reference(view["data"]):
             return Job(self._home, view)
@@ -219,7 +219,7 @@ class Queue(Generic[T]):
 
     async def put_many(
         self,
-        values: Iterable[T],
+        values: Iterable[V],
         *,
         priority: Literal["high", "normal", "low"] = "normal",
         delay: float = 0,
@@ -227,7 +227,7 @@ class Queue(Generic[T]):
         expires: float | None = None,
         delivery: Literal["exactly_once"] | None = None,
         **change: Unpack[WriteKeywords],
-    ) -> Sequence[Job[T]]:
+    ) -> Sequence[Job[V]]:
         """Add one job for each value, in order, with one commit for up to 1,024 jobs.
 
         The call is not atomic: after an error, the first jobs may have been added. Repeat it with
@@ -269,7 +269,7 @@ class Queue(Generic[T]):
 
     async def _put_many(
         self, values: list[bytes], options: PutOptions, change: WriteKeywords
-    ) -> Sequence[Job[T]]:
+    ) -> Sequence[Job[V]]:
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
@@ -314,7 +314,7 @@ class Queue(Generic[T]):
 
     async def _put_with(
         self, turn: Turn, values: Sequence[bytes], options: PutOptions, change: WriteKeywords
-    ) -> Sequence[Job[T]]:
+    ) -> Sequence[Job[V]]:
         """Add jobs to the commit of a turn."""
         if change.get("request_id") is not None:
             raise UsageError(
@@ -328,7 +328,7 @@ class Queue(Generic[T]):
         stored = [await self._home.stored(data, change) for data in values]
         return await outbox.add(left_s, turn, self._home, values, stored, options)
 
-    def _encoded(self, value: T) -> bytes:
+    def _encoded(self, value: V) -> bytes:
         what = f"a job of queue {self.name!r}"
         data = encoded(value, what)
         if self._home.type is not object:
@@ -341,7 +341,7 @@ class Queue(Generic[T]):
         now_ms = int(self._transport.clock.wall() * 1000)
         return f"{now_ms:011x}{self._transport.rng.getrandbits(64):016x}"
 
-    def take(self, *, ttl: float | None = None, wait: bool = True) -> AsyncIterator[Job[T]]:
+    def take(self, *, ttl: float | None = None, wait: bool = True) -> AsyncIterator[Job[V]]:
         """Iterate over jobs. Each job is taken only when the iterator is advanced.
 
         Jobs that are still taken when the host or client stops gracefully are handed back.
@@ -360,7 +360,7 @@ class Queue(Generic[T]):
         """
         ttl_s = _take_ttl_s(ttl)
 
-        async def take() -> Job[T]:
+        async def take() -> Job[V]:
             workers = self._jobs.workers
             with workers.roster.taking(self.name, 0, wait=wait):
                 if not wait and not (await self.describe())["depth"]:
@@ -372,7 +372,7 @@ class Queue(Generic[T]):
                 raise StopAsyncIteration
             if is_reference(view["data"]):
                 view = await _load_taken(self._home, view)
-            return Job[T](self._home, view).taken_with(view["token"])
+            return Job[V](self._home, view).taken_with(view["token"])
 
         return _JobIterator(take)
 
@@ -385,7 +385,7 @@ class Queue(Generic[T]):
 
     async def work(
         self,
-        fn: Callable[[T], Any] | None = None,
+        fn: Callable[[V], Any] | None = None,
         *,
         concurrency: int = 1,
         timeout: float | None = None,
@@ -432,7 +432,7 @@ class Queue(Generic[T]):
                 lambda: Worker(self._home, slots, limits), self.name, [at for at, _ in slots]
             )
 
-    async def get(self, id: str, *, timeout: float | None = None) -> Job[T]:
+    async def get(self, id: str, *, timeout: float | None = None) -> Job[V]:
         """Look up a job.
 
         Args:
@@ -452,7 +452,7 @@ class Queue(Generic[T]):
         )
         return Job(home, await home.current(read, partial(home.with_value, timeout=timeout)))
 
-    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[T]]:
+    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[V]]:
         """List the jobs in ID order. Values over 1,000,000 bytes are not loaded: see `Job.value`.
 
         Args:
@@ -470,7 +470,7 @@ class Queue(Generic[T]):
         """
         checks.listing(status, limit)
 
-        async def read(after: str) -> Page[Job[T]]:
+        async def read(after: str) -> Page[Job[V]]:
             left_s = self._transport.seconds(None)
             jobs, last = await self._jobs.page(left_s, self.name, status, after, limit)
             return Page([Job(self._home, view) for view in jobs], last)
@@ -543,7 +543,7 @@ class Queue(Generic[T]):
         return f"<Queue {self.name!r}>"
 
 
-async def declare_for_http(queue: Queue[T], timeout_s: float) -> None:
+async def declare_for_http(queue: Queue[V], timeout_s: float) -> None:
     """Store the options of a handle now, instead of at its first use."""
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
@@ -559,8 +559,8 @@ async def _load_taken(home: QueueRef, view: View) -> View:
 
 
 async def take_for_http(
-    queue: Queue[T], ttl: float | None, *, confirm: bool, wait: bool = True
-) -> Job[T] | None:
+    queue: Queue[V], ttl: float | None, *, confirm: bool, wait: bool = True
+) -> Job[V] | None:
     """Take a job for a worker that outlives this host.
 
     Args:
@@ -576,11 +576,11 @@ async def take_for_http(
     view = await home.jobs.workers.take_for_other(home.name, 0, ttl_s, confirm=confirm, wait=wait)
     if view is not None and is_reference(view["data"]):
         view = await _load_taken(home, view)
-    return None if view is None else Job[T](home, view).taken_with(view["token"])
+    return None if view is None else Job[V](home, view).taken_with(view["token"])
 
 
 async def purge_for_http(
-    queue: Queue[T], status: str, request_id: str | None, *, delete: bool, timeout: float
+    queue: Queue[V], status: str, request_id: str | None, *, delete: bool, timeout: float
 ) -> int:
     """Purge or delete a queue. A repeated request ID keeps the jobs put since its first use."""
     home, start = queue._home, ""  # pyright: ignore[reportPrivateUsage]
@@ -591,10 +591,10 @@ async def purge_for_http(
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]
 
 
-async def retry_failed_for_http(queue: Queue[T], *, timeout: float) -> int:
+async def retry_failed_for_http(queue: Queue[V], *, timeout: float) -> int:
     """Requeue the failed jobs, each at most once, and return their number."""
 
-    async def retry(job: Job[T]) -> bool:
+    async def retry(job: Job[V]) -> bool:
         try:
             await job.retry(timeout=timeout)
         except (NotFound, Refused):  # somebody else has retried or deleted it
@@ -618,7 +618,7 @@ async def retry_failed_for_http(queue: Queue[T], *, timeout: float) -> int:
     return total
 
 
-async def hand_back_for_http(queue: Queue[T], job: Job[T]) -> None:
+async def hand_back_for_http(queue: Queue[V], job: Job[V]) -> None:
     """Release a job that never reached its worker, and that can therefore still expire."""
     home = queue._home  # pyright: ignore[reportPrivateUsage]
     await home.jobs.settle(
@@ -626,11 +626,11 @@ async def hand_back_for_http(queue: Queue[T], job: Job[T]) -> None:
     )
 
 
-class _JobIterator(AsyncIterator[Job[T]]):
+class _JobIterator(AsyncIterator[Job[V]]):
     """The iterator of `take`. It is not a generator, because a cancelled wait would end one."""
 
-    def __init__(self, take: Callable[[], Awaitable[Job[T]]]) -> None:
+    def __init__(self, take: Callable[[], Awaitable[Job[V]]]) -> None:
         self._take = take
 
-    async def __anext__(self) -> Job[T]:
+    async def __anext__(self) -> Job[V]:
         return await self._take()

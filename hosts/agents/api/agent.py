@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Self, cast
+from types import EllipsisType
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias, cast
 
+from quorate.consistency.store.levels import PlainLevel
 from quorate.core.retry import Retry
 from quorate.hosts.model.blocking import THREADS, refuse_in_thread
 from quorate.hosts.model.hooks import AgentHooks
@@ -59,6 +61,16 @@ async def _stop(activation: Activation, reason: str) -> None:
     activation.stop_after_turn(reason)
 
 
+# mypy types `consistency = "strong"` as Literal["strong"], and then forbids another level in a
+# subclass. It infers `str`, and still checks the value, if the declarations in `Agent` and
+# `AgentHooks` are incompatible. mypy treats the name MYPY as true.
+MYPY = False
+if MYPY:
+    ClassLevel: TypeAlias = PlainLevel | EllipsisType
+else:
+    ClassLevel: TypeAlias = PlainLevel
+
+
 class Agent(AgentHooks):
     """The base class of agents (actors). Subclass it, add methods, and start it under a name.
 
@@ -84,6 +96,9 @@ class Agent(AgentHooks):
             print(await cart.add("apple", 2))
         ```
     """
+
+    consistency: ClassVar[ClassLevel] = "eventual"  # pyright: ignore[reportIncompatibleVariableOverride]
+    """The default level of writes to `self.state`: `strong`, `session` or `eventual`."""
 
     # --- identity and context ---------------------------------------------------------------------
 
@@ -350,7 +365,7 @@ class Agent(AgentHooks):
             self,
             *,
             timeout: float | None = None,
-            consistency: str | None = None,
+            consistency: PlainLevel | None = None,
             delivery: str | None = None,
             priority: str | None = None,
             request_id: str | None = None,

@@ -825,9 +825,11 @@ class Agents:
         """The same as `host.runs`. With it, a durable method starts a child run without waiting."""
         return cast("Runs", self._calls.runs)
 
-    def queue(
-        self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]
-    ) -> Queue[Any]:
+    @overload
+    def queue(self, name: str, *, type: type[V], **options: Unpack[QueueOptions]) -> Queue[V]: ...
+    @overload
+    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
+    def queue(self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]) -> Queue:
         """Return a handle for a job queue. This is `host.queue` for use inside agents.
 
         Args:

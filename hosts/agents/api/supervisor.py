@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Unpack
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NamedTuple, Unpack
 
 from quorate.core.errors import (
     QuorateError,
@@ -21,7 +21,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.retry import Retry, backoff_s, retry_of
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.api.agent import Agent, ClassLevel
 from quorate.hosts.agents.api.agents import Start
 from quorate.hosts.agents.api.start_plans import START_S, Blueprint, KindOf
 from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
@@ -93,7 +93,8 @@ class Keeper(Agent):
     """The built-in agent that runs under the name of a supervisor or a pool, on any host."""
 
     kind = BUILT_IN
-    consistency = "strong"
+    consistency: ClassVar[ClassLevel] = "strong"
+    """The default level of writes to `self.state`."""
     eager = True
     idle_after_s = None
     turn_timeout_s = None

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
+from quorate.consistency.store.levels import PlainLevel
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
@@ -204,7 +205,7 @@ class AgentProxy(_Names):
         self,
         *,
         timeout: float | None = None,
-        consistency: str | None = None,
+        consistency: PlainLevel | None = None,
         delivery: str | None = None,
         priority: str | None = None,
         request_id: str | None = None,

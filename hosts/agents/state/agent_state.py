@@ -11,13 +11,14 @@ from quorate.consistency.events.log import EventLog
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import StartFrom, starts_from_newest
+from quorate.consistency.store.levels import PlainLevel, StartFrom, starts_from_newest
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
+from quorate.core.typed import V
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
@@ -272,12 +273,12 @@ class AgentState(TypedKeys):
 
     @overload
     async def get(
-        self, key: str, *, type: type[T], default: Any = None, **options: Unpack[ReadOptions]
-    ) -> T: ...
+        self, key: str, *, type: type[V] | None = None, **options: Unpack[ReadOptions]
+    ) -> V | None: ...
     @overload
     async def get(
-        self, key: str, *, default: Any = None, **options: Unpack[ReadOptions]
-    ) -> Any: ...
+        self, key: str, *, type: type[V] | None = None, default: T, **options: Unpack[ReadOptions]
+    ) -> V | T: ...
     async def get(
         self,
         key: str,
@@ -403,7 +404,7 @@ class AgentState(TypedKeys):
         return persistent(self)
 
     def events(
-        self, name: str, *, consistency: str | None = None, snapshot_every: int = 100
+        self, name: str, *, consistency: PlainLevel | None = None, snapshot_every: int = 100
     ) -> EventLog:
         """Open one of the agent's event logs. Appends are committed with the turn.
 

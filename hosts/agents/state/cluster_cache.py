@@ -13,6 +13,7 @@ from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import Level
 from quorate.core.errors import UsageError
+from quorate.core.typed import D
 from quorate.hosts.agents.state.keys import STORE
 from quorate.hosts.agents.state.progress import Progress
 
@@ -91,11 +92,11 @@ class AgentCache:
     async def get(
         self,
         key: str,
-        default: Any = None,
+        default: D = None,
         *,
         level: Level | None = None,
         timeout: float | None = None,
-    ) -> Any:
+    ) -> Any | D:
         """Return the cached value of a key, without computing it.
 
         Args:

@@ -22,6 +22,7 @@ PATH = ROOT / "quorate" / "sync.pyi"
 HEAD = '''"""Made from the asynchronous faces by `make stub`: change those."""
 
 # pyright: reportIncompatibleMethodOverride=false, reportInvalidTypeVarUse=false
+# mypy: disable-error-code="assignment"
 
 import builtins
 from collections.abc import Callable, Iterator
@@ -74,6 +75,7 @@ def parsed(text):
 class Stub(ast.NodeTransformer):
     def __init__(self):
         self.names, self.imports, self.classes = {}, set(), []
+        self.inherited_value = None
 
     def named(self, module, name):
         free = name
@@ -141,6 +143,8 @@ class Stub(ast.NodeTransformer):
         marks = [ast.unparse(one) for one in node.decorator_list]
         marks = "".join(f"@{one}\n" for one in marks if one != "abstractmethod")
         gives = ast.unparse(self.visit(returns))
+        if gives == "V" and self.inherited_value:
+            gives = self.inherited_value
         name = DUNDERS.get(node.name, node.name)
         text = f"{marks}def {name}({ast.unparse(self.visit(args))}) -> {gives}: ..."
         if name == "__next__":
@@ -167,6 +171,9 @@ class Stub(ast.NodeTransformer):
         parts = [one for one in cls.__mro__ if one.__module__.startswith("quorate.")]
         if cls is quorate.Host:
             parts, bases = [cls], ["Client"]
+        # Inherited methods are copied, so they need the argument that the base class was given.
+        given = (one.slice for one in node_of(cls).bases if isinstance(one, ast.Subscript))
+        self.inherited_value = next(map(ast.unparse, given), "Any")
         for part in parts:
             self.module, node = part.__module__, node_of(part)
             if is_typeddict(cls):
