@@ -1,8 +1,35 @@
 """quorate: a cluster in a Python package.
 
-Use `Host` to run a member of a cluster, `connect` to use a cluster as a client, and `Cluster.local`
-to try one in a single process. `quorate.sync` has the blocking API, and `quorate.ai` has durable
-chats.
+    import quorate
+
+    async def main():
+        async with quorate.Cluster.local(3) as cluster:
+            await cluster.hosts["a"].kv.put("colour", "green")
+            print(await cluster.hosts["b"].kv.get("colour"))
+
+    quorate.run(main())
+
+Start with one of these:
+
+    Host                  A member of a cluster, inside your process.
+    connect               A client of a running cluster.
+    Cluster.local         Several hosts in one process, for trials and tests.
+    quorate.sync          Hosts and clients for programs without an event loop.
+
+A host or client leads to each feature:
+
+    host.kv               KV: linearizable keys, transactions and watches.
+    host.lock(name)       Lock: a distributed lock with a fencing token.
+    host.election(name)   Election: one leader among your processes.
+    host.store(name)      Store: values and CRDTs, with a consistency level for each call.
+    host.queue(name)      Queue: jobs with retries.
+    host.topic(name)      Topic: durable publish/subscribe.
+    host.agents           Agent: actors with replicated state.
+    host.runs             Run: durable workflows, written with `durable` and `step`.
+
+`quorate.ai` has durable chats. Errors derive from `QuorateError`, whose `outcome` says whether an
+update happened. Each name has its own help, as in `help(quorate.Lock)`, and `dir(quorate)` lists
+them all. The manual begins at `docs/index.md`.
 
 Names are imported on first use, so `import quorate` does not load LMDB or the Raft engine.
 """
@@ -468,4 +495,7 @@ if not TYPE_CHECKING:  # a type checker would accept every name, also a misspelt
 
 
 def __dir__() -> list[str]:
-    return __all__
+    from quorate.core.public_api import is_called_by
+
+    # help() would import every name, and print its documentation after the overview.
+    return [] if is_called_by("pydoc") else __all__

@@ -38,6 +38,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
+from quorate.core.public_api import PublicApi
 from quorate.core.tasks import end_tasks, shield
 from quorate.core.typed import D, results
 
@@ -46,7 +47,7 @@ ENDING_S = 1.0
 """Seconds to wait for a background refresh to end when the host stops."""
 
 
-class Cache:
+class Cache(PublicApi):
     """A cluster-wide cache that computes each missing value once. Open it with `host.cache(name)`.
 
     Entries are stored in the Raft group. Concurrent callers on all hosts wait for a single
@@ -60,6 +61,8 @@ class Cache:
         await prices.invalidate("apple")
         ```
     """
+
+    _internal = "reconfigure"
 
     def __init__(
         self,

@@ -14,6 +14,7 @@ from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.errors import UsageError
+from quorate.core.public_api import PublicApi
 from quorate.core.typed import V
 
 
@@ -84,12 +85,14 @@ class FieldLocation:
         return f"{self.map}[{self.field!r}]"
 
 
-class Handle(Generic[V]):
+class Handle(PublicApi, Generic[V]):
     """The base class of CRDT handles.
 
     Updates use the `crdt` level, or `session` with a session. `empty` is the value of a key that
     was never written.
     """
+
+    _internal = "empty fresh"
 
     kind = ""
     empty: Any = None

@@ -15,12 +15,13 @@ from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import UsageError
 from quorate.core.group.cancel_scope import CancelScope
+from quorate.core.public_api import PublicApi
 
 if TYPE_CHECKING:
     from quorate.consistency.store.keyring import Keyring
 
 
-class Session:
+class Session(PublicApi):
     """The causal history of one client of the stores. Create it with `host.session()`.
 
     Calls that pass `session=` get four guarantees, across all hosts, stores and keys: read your
@@ -36,6 +37,8 @@ class Session:
         cart = await b.store("carts").get("ann", session=b.session(token))
         ```
     """
+
+    _internal = "covered is_known_covered is_read past rewind saw vector when_closed"
 
     _scope: CancelScope | None = None
 

@@ -35,6 +35,7 @@ from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged
+from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.core.typed import D, V
 from quorate.core.value_checks import check_text
@@ -70,7 +71,7 @@ async def _nothing(until: float) -> None:
     return None
 
 
-class Store(TypedKeys, Generic[V]):
+class Store(PublicApi, TypedKeys, Generic[V]):
     """A replicated map of plain values and CRDTs, with a consistency level for each call.
 
     Open a store with `host.store(name)`. Updates take the keywords of `UpdateOptions`, and reads
@@ -85,6 +86,8 @@ class Store(TypedKeys, Generic[V]):
         await store.pn_counter("visits").increment()
         ```
     """
+
+    _internal = "read_crdt"
 
     def __init__(self, parts: StoreComponents, defaults: Defaults) -> None:
         self._parts = parts

@@ -200,7 +200,7 @@ class Election:
         return _Leaders(self._group, self.name)
 
     async def observe(self) -> AsyncIterator[Leader]:
-        """Follow the election's leader like `watch`, as an async generator.
+        """Follow the election's leader as an async generator. Prefer `watch`, its synonym.
 
         Yields:
             The current leader, and then each change of term or value.

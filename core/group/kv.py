@@ -689,7 +689,7 @@ class KV:
             prefix: The prefix of the keys. By default all keys are watched.
             type: The type to convert each value to. `Watch` says what happens to other values.
             after: The `cursor` of a page or of another watch to continue from.
-            from_revision: The first revision to deliver.
+            from_revision: The first revision to deliver. Prefer `after`, its synonym.
 
         Returns:
             An async iterator of `put` and `delete` events.

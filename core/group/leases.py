@@ -27,6 +27,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import cancel_and_wait, shield
 
@@ -40,7 +41,7 @@ TOGETHER_RATIO = 0.5
 REVOKED: Final = "it was revoked"
 
 
-class Lease:
+class Lease(PublicApi):
     """A lease that this host renews automatically until it is revoked or lost.
 
     Get one from `host.leases.grant`. Keys, names, locks and agents attached to the lease are
@@ -54,6 +55,8 @@ class Lease:
         await lease.revoke()  # deletes the key
         ```
     """
+
+    _internal = "become_lost no_longer"
 
     def __init__(self, leases: Leases, hold: LeaseValidity) -> None:
         self._leases = leases
@@ -121,10 +124,15 @@ class Lease:
         return f"<Lease {self.id} ttl={self.ttl:g}s {'lost' if self._hold.lost else 'held'}>"
 
 
-class Leases:
+class Leases(PublicApi):
     """Grants and revokes leases, and provides the host's session lease. Available as
     `host.leases`.
     """
+
+    _internal = (
+        "drop holds_shorter_than keep lose_all now on_gone on_leader on_lost "
+        "on_snapshot_installed on_woke require revoke_session stop undoing"
+    )
 
     def __init__(
         self,

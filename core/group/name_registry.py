@@ -322,7 +322,7 @@ class Registry:
             prefix: The prefix of the names. By default all names are watched.
             type: The type to convert each value to. `Watch` says what happens to other values.
             after: The `cursor` of a page or of another watch to continue from.
-            from_revision: The first revision to deliver.
+            from_revision: The first revision to deliver. Prefer `after`, its synonym.
 
         Returns:
             An async iterator of `registered`, `updated` and `removed` events.

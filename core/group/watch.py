@@ -18,6 +18,7 @@ from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
+from quorate.core.public_api import PublicApi
 from quorate.core.typed import V
 from quorate.core.value_checks import check_text
 
@@ -86,7 +87,7 @@ def with_type(watch: Watch, kind: type[V] | None) -> Watch[V]:
     return watch
 
 
-class Watch(Generic[V]):
+class Watch(PublicApi, Generic[V]):
     """An async iterator of `Event` that delivers changes in order and without gaps.
 
     Stop by leaving the loop; there is nothing to close. To resume later, pass `cursor` to a new
@@ -104,6 +105,8 @@ class Watch(Generic[V]):
             print(event.kind, event.key, event.value)
         ```
     """
+
+    _internal = "take_page"
 
     def __init__(
         self,

@@ -25,6 +25,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
+from quorate.core.public_api import PublicApi
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
 from quorate.hosts.agents.directory import host_overrides
@@ -51,11 +52,13 @@ class WaitUntil(Protocol):
     async def __call__(self, look: Callable[[], T | None], timeout_s: float, what: str) -> T: ...
 
 
-class Members:
+class Members(PublicApi):
     """Lists, adds, removes, replaces and promotes cluster members. Available as `host.members`.
 
     Any host can make a change, because it forwards the request to the leader.
     """
+
+    _internal = "announce ask_leader departure keep_addresses"
 
     def __init__(
         self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil

@@ -16,6 +16,7 @@ from quorate.consistency.merkle import initiator
 from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import Stopped
 from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.public_api import PublicApi
 from quorate.hosts.partition.reconciliation import (
     OVERWRITTEN,
     ChangedKeys,
@@ -69,13 +70,17 @@ class Stores(Protocol):
         ...
 
 
-class Partition:
+class Partition(PublicApi):
     """A host's view of network partitions. Available as `host.partition`.
 
     It reports which peers the host reaches, and which store keys were reconciled after each
     partition healed. A change is reported once it has lasted half a second. A dead peer cannot be
     distinguished from an unreachable one.
     """
+
+    _internal = (
+        "listeners look on_changed on_diverged on_exchange on_links open_reports start stop stores"
+    )
 
     def __init__(
         self,

@@ -11,6 +11,7 @@ from quorate.core.errors import JobFailed, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
+from quorate.core.public_api import PublicApi
 from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, describe_large, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
@@ -61,7 +62,7 @@ class QueueRef(NamedTuple):
         return view
 
 
-class Job(Awaitable[Any], Generic[T]):
+class Job(PublicApi, Awaitable[Any], Generic[T]):
     """A handle for one job of a queue.
 
     `await job` waits without a timeout and returns the job's result. It raises `JobFailed` if the
@@ -88,6 +89,8 @@ class Job(Awaitable[Any], Generic[T]):
                     await job.fail("the page is empty", again=False)
         ```
     """
+
+    _internal = "taken_with"
 
     def __init__(self, home: QueueRef, shown: View) -> None:
         self._home = home

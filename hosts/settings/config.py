@@ -19,6 +19,7 @@ from typing import Any, cast
 
 from quorate.core.errors import ConfigError
 from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
+from quorate.core.public_api import PublicApi
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.text_files import read_toml
@@ -52,13 +53,15 @@ class TlsFiles:
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class Settings(PublicApi):
     """The settings of a host, apart from its ID and data folder.
 
     Pass them as keywords to `Host`, `Host.open` or `Cluster.local`, and read them from
     `host.settings`. A name that ends in `_s` is in seconds. An invalid value or combination raises
     `ConfigError`.
     """
+
+    _internal = "listed_peers peers_name"
 
     cluster: str = "quorate"
     """The name of the cluster. Hosts of different clusters reject each other."""

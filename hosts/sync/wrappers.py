@@ -22,6 +22,7 @@ from quorate.core.errors import Timeout, UsageError
 from quorate.core.group.guards.limit import Budget
 from quorate.core.group.mirror import Followed
 from quorate.core.pagination import Page
+from quorate.core.public_api import internal_names
 from quorate.core.tasks import shield
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.proxy import knows
@@ -284,7 +285,8 @@ def methods_of(cls: type) -> dict[str, Callable[..., Any]]:
         return call
 
     found = inspect.getmembers(cls, inspect.isfunction)
-    return {name: method(name, one) for name, one in found if not name.startswith("_")}
+    hidden = internal_names(cls)  # `Handle.__getattr__` still finds these
+    return {name: method(name, one) for name, one in found if name[0] != "_" and name not in hidden}
 
 
 @cache

@@ -15,6 +15,7 @@ from typing import Any, Self, Unpack
 
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import ConfigError, Timeout, UsageError
+from quorate.core.public_api import PublicApi
 from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.host import Host, drain_workers
 from quorate.hosts.settings.keywords import HostSettings
@@ -26,7 +27,7 @@ LEADER_POLL_S = 0.01
 """The wait for a leader polls, because callers may add to `hosts` meanwhile without notice."""
 
 
-class Cluster:
+class Cluster(PublicApi):
     """A cluster of hosts in the current process, for experiments and tests.
 
     Create one with `Cluster.local` and use it with `async with`, or call `start` and `stop`.
@@ -57,6 +58,8 @@ class Cluster:
         asyncio.run(main())
         ```
     """
+
+    _internal = "prepare"
 
     _programs: HostPrograms | None = None
     """Set by the pytest plugin, which runs the user's code on each host."""

@@ -16,6 +16,7 @@ from quorate.consistency.store.receipts import Receipt
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
+from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.model.call_user_code import call_function
 from quorate.hosts.model.topic_messages import Message, check_word
@@ -324,7 +325,7 @@ class Topic(Generic[T]):
         return f"<Topic {self.name!r} at {self._group.host_id!r}>"
 
 
-class TopicWatch(Generic[T]):
+class TopicWatch(PublicApi, Generic[T]):
     """An async iterator of `Message`. Stop by leaving the loop; there is nothing to close.
 
     In a consumer group, requesting the next message acknowledges the previous one, and leaving the
@@ -332,6 +333,8 @@ class TopicWatch(Generic[T]):
 
     Iteration can continue after `Compacted`, `WrongType` and `Unreadable`, but not after `Stopped`.
     """
+
+    _internal = "reader"
 
     def __init__(self, reader: Reader | Member, kind: type[T] | None) -> None:
         self.reader, self._kind = reader, kind

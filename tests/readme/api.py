@@ -13,43 +13,22 @@ from functools import cache
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from quorate.core.public_api import internal_names
+
 MODULES = ("quorate", "quorate.ai", "quorate.sync")
 DOCUMENTED_PATHS = (("quorate.hosts.agents.proxy", "AgentProxy"),)
 """Public classes that no annotation leads to."""
 INTERNAL = {
-    "*": "to_command to_commands to_json to_plain minting past as_args found_as",
-    "AgentState": "once read_crdt begin export_local import_local used_bytes read_hidden "
-    "write_hidden in_doubt settled close",
-    "Agents": "given given_now",
+    "*": "to_command to_commands to_json minting past",
     "AgentTools": "bound",
     "AppendReceipt": "make_token",
-    "Cache": "reconfigure",
     "Child": "words",
-    "Cluster": "prepare",
     "FailedMessage": "encoded",
-    "Handle": "empty fresh",
-    "Host": "configuration dependencies driver group machine mesh on_forked replicated runtime "
-    "stores wait_until",
-    "Job": "taken_with",
-    "Lease": "no_longer become_lost",
-    "Leases": "now keep drop require stop undoing on_lost revoke_session on_gone lose_all "
-    "holds_shorter_than "
-    "on_leader on_woke on_snapshot_installed",
-    "Members": "departure announce keep_addresses ask_leader",
     "Pages": "send throw close",
-    "Partition": "listeners stores open_reports on_changed on_diverged on_exchange start on_links "
-    "look stop",
-    "Pool": "plan handle",
     "Put": "encoded",
-    "Runs": "known answer_of",
-    "Session": "when_closed is_read vector saw rewind covered is_known_covered",
-    "Settings": "listed_peers peers_name",
     "Stage": "read",
-    "Store": "read_crdt",
-    "Supervisor": "plan handle",
-    "Watch": "take_page",
 }
-"""Members without a leading underscore that only other layers use, by class (`*`: any class)."""
+"""The internal members of value classes (`*`: any class). Other classes declare `_internal`."""
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -114,6 +93,7 @@ def members(cls: type) -> list[Member]:
     parts = [part for part in cls.__mro__ if is_ours(part)]
     names = ("*", *(part.__name__ for part in parts))
     internal = " ".join(INTERNAL.get(name, "") for name in names).split()
+    internal += internal_names(cls)
     found: dict[str, Member] = {}
     for part in parts:
         for name, node in dict(definitions(node_of(part).body)).items():

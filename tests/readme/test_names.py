@@ -7,8 +7,8 @@ import re
 import pytest
 
 import quorate
+from quorate.core.public_api import internal_names
 from tests.readme.pages import PAGES
-from tests.readme.support import INSIDE
 
 pytestmark = pytest.mark.processes
 
@@ -21,6 +21,7 @@ def code(text: str) -> set[str]:
 
 
 DOCUMENTED = set[str]().union(*(code(page.read_text(encoding="utf-8")) for page in PAGES[1:]))
+INSIDE = internal_names(quorate.Host)
 OF_A_HOST = {name for name in dir(quorate.Host) if not name.startswith("_")} - INSIDE
 
 

@@ -36,6 +36,7 @@ from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.pagination import Page, cut, following
+from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import V
 from quorate.hosts.agents.api import listing
@@ -106,7 +107,7 @@ class Start(TypedDict, total=False):
     place_within: float | None
 
 
-class Agents:
+class Agents(PublicApi):
     """Starts, finds, moves and stops the agents (actors) of the cluster.
 
     Use it as `host.agents`, or as `self.agents` inside an agent. Every host gives the same view. A
@@ -129,6 +130,8 @@ class Agents:
             await host.agents.stop("cart:7")
         ```
     """
+
+    _internal = "given given_now"
 
     def __init__(
         self,
@@ -1037,7 +1040,7 @@ class Agents:
             prefix: Only watch names with this prefix.
             after: The `cursor` of an earlier watch to resume from. By default the watch starts with
                 the next change.
-            from_revision: The first revision to deliver, as an alternative to `after`.
+            from_revision: The first revision to deliver. Prefer `after`, its synonym.
 
         Returns:
             An async iterator of `Event`.

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
+from quorate.core.public_api import PublicApi
 from quorate.hosts.model.classes import BUILT_IN, Classes
 
 START_S: Final = 60.0
@@ -17,8 +18,10 @@ ProxyOf = Callable[[Any, str, Any], Any]
 """Creates a proxy on a host or a client from (class, name, start options or None)."""
 
 
-class Blueprint:
+class Blueprint(PublicApi):
     """The base class of `Pool` and `Supervisor`."""
+
+    _internal = "as_args found_as handle plan"
 
     def plan(self, kind_of: KindOf) -> dict[str, Any]:
         raise NotImplementedError

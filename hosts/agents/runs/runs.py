@@ -17,6 +17,7 @@ from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
 from quorate.core.pagination import LocalPages, Page, Pages, paged
+from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, taken_out
@@ -98,7 +99,7 @@ def check_retention(seconds: float) -> float:
     return float(check_number("the retention of runs in seconds", seconds, low, high))
 
 
-class Runs:
+class Runs(PublicApi):
     """Starts, finds and schedules runs (durable workflows). Use it as `host.runs`.
 
     A run is one execution of a `@quorate.durable` method. It continues if its caller exits or its
@@ -119,6 +120,8 @@ class Runs:
             await host.runs.schedule("daily", writer.report("coffee"), every="0 6 * * *")
         ```
     """
+
+    _internal = "answer_of known"
 
     def __init__(
         self,

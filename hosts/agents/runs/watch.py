@@ -65,7 +65,7 @@ class Progress(NamedTuple):
 
     @property
     def result(self) -> Any:
-        """The same as `value`."""
+        """A synonym of `value`, which is the primary name."""
         return self.value
 
 

@@ -18,6 +18,7 @@ from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
+from quorate.core.public_api import PublicApi
 from quorate.core.typed import V
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
@@ -43,7 +44,7 @@ T = TypeVar("T")
 SETTLE_S: Final = 5.0
 
 
-class AgentState(TypedKeys):
+class AgentState(PublicApi, TypedKeys):
     """The private key-value store of an agent, available as `self.state`.
 
     Writes belong to the current turn, and are committed atomically when it ends. A turn reads its
@@ -62,6 +63,11 @@ class AgentState(TypedKeys):
                 return await self.state.get("total")
         ```
     """
+
+    _internal = (
+        "begin close export_local import_local in_doubt once read_crdt read_hidden settled "
+        "used_bytes write_hidden"
+    )
 
     name = "state"
 

@@ -7,10 +7,13 @@ from typing import Any
 from quorate.consistency.store.receipts import TokenIssuer
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import UsageError
+from quorate.core.public_api import PublicApi
 
 
-class TurnReceipt:
+class TurnReceipt(PublicApi):
     """The receipt that all writes of one turn share. It is filled in when the turn commits."""
+
+    _internal = "minting past to_plain"
 
     committed = False
     """Whether the turn has been committed."""

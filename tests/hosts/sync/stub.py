@@ -14,8 +14,8 @@ from importlib import import_module
 from typing import TypeVar, is_typeddict
 
 import quorate
+from quorate.core.public_api import internal_names
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, is_facade
-from tests.readme.support import INSIDE
 from tests.tidy.source import ROOT
 
 PATH = ROOT / "quorate" / "sync.pyi"
@@ -38,14 +38,7 @@ class _Stream(Iterator[_Row], Protocol[_Row]):
 DUNDERS = {f"__a{name}__": f"__{name}__" for name in ("enter", "exit", "iter", "next")}
 KEPT = {"quorate.core.group.mirror.Followed", "quorate.hosts.queues.handler_runner.Stage"}
 """Types that are the same in the synchronous and the asynchronous API."""
-HIDDEN = {
-    "Host": INSIDE,
-    "Leases": {"now", "keep", "drop", "require", "stop", "undoing"},
-    "Pages": {"send", "throw", "close"},
-    "Watch": {"take_page"},
-    "Runs": {"known", "answer_of"},
-    "Budget": {"__await__"},
-}
+HIDDEN = {"Pages": {"send", "throw", "close"}, "Budget": {"__await__"}}
 
 
 @cache
@@ -166,7 +159,7 @@ class Stub(ast.NodeTransformer):
                         yield target.attr, copy.deepcopy(kind)
 
     def write(self, cls):
-        lines, bases, seen = [], [], set(HIDDEN.get(cls.__name__, ()))
+        lines, bases, seen = [], [], {*HIDDEN.get(cls.__name__, ()), *internal_names(cls)}
         special = {*DUNDERS, "__await__", *(["__init__"] if cls is quorate.Host else [])}
         parts = [one for one in cls.__mro__ if one.__module__.startswith("quorate.")]
         if cls is quorate.Host:

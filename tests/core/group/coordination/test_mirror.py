@@ -2,7 +2,7 @@
 
 import asyncio
 
-import msgspec
+import msgspec  # tidy-ok: a Struct is the program's own type here
 import pytest
 
 import quorate

@@ -1,0 +1,49 @@
+"""Completion and `help()` show the public API only, while every released name keeps working."""
+
+import pydoc
+import re
+import rlcompleter
+from unittest.mock import create_autospec
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.public_api import PublicApi, internal_names
+from tests.readme.api import members, public
+from tests.scenarios import FAST
+
+CLASSES = [cls for cls in public() if isinstance(cls, type) and issubclass(cls, PublicApi)]
+
+
+def help_of(thing):
+    return pydoc.render_doc(thing, renderer=pydoc.plaintext)
+
+
+def test_the_help_of_the_package_is_an_overview():
+    text = help_of(quorate)
+    assert "Cluster.local" in text and len(text.splitlines()) < 80
+    assert set(dir(quorate)) == set(quorate.__all__)
+    assert all(hasattr(quorate, name) for name in quorate.__all__)
+
+
+@pytest.mark.parametrize("cls", CLASSES)
+def test_the_help_of_a_class_omits_only_its_internal_members(cls):
+    shown = set(re.findall(r"(?m)^ \|  (?:async )?(\w+)(?:\(| = |$)", help_of(cls)))
+    assert not shown & internal_names(cls)
+    assert shown >= {member.name for member in members(cls) if hasattr(cls, member.name)}
+
+
+async def test_completion_offers_exactly_the_documented_members():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        parts = host.kv, host.leases, host.agents, host.runs, host.members, host.partition
+        for thing in (host, *parts, host.store("s"), host.session(), host.kv.watch()):
+            matches = rlcompleter.Completer({"it": thing}).attr_matches("it.")
+            offered = {match[3:].rstrip("()") for match in matches}
+            assert offered == {name for name in dir(thing) if not name.startswith("_")}
+            assert offered == {member.name for member in members(type(thing))}
+
+
+def test_a_mock_of_a_class_keeps_the_internal_members():
+    assert create_autospec(quorate.Host).wait_until
