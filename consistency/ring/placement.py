@@ -150,15 +150,6 @@ def owners(ring: Ring, partition: int, replicas: int) -> tuple[str, ...]:
     return ranking(ring.hosts, partition)[:replicas]
 
 
-def destinations(ring: Ring, partition: int, replicas: int) -> tuple[str, ...]:
-    """Return the recipients of an update: the owners and, during a move, the previous owners."""
-    now = owners(ring, partition, replicas)
-    if ring.before is None:
-        return now
-    then = ranking(ring.before, partition)[:replicas]
-    return now + tuple(host for host in then if host not in now)
-
-
 # --- look-up tables -------------------------------------------------------------------------------
 
 

@@ -60,17 +60,6 @@ if TYPE_CHECKING:
 
 MOVE: Final = "agent.move"
 
-STEPS: Final = (
-    "asked",
-    "covered",
-    "quiesced",
-    "checkpointed",
-    "prepared",
-    "binding",
-    "bound",
-    "handed_on",
-)
-"""The steps of a move at its source, in order; `on_step` is called at each."""
 
 CALL_TIMEOUT_S: Final = 5.0
 AGAIN_S: Final = 0.05

@@ -25,7 +25,6 @@ from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Report, Run
-from quorate.hosts.agents.migration.source import STEPS
 from tests.chaos.virtual.scripted_mutants import IN_DOUBT
 
 SEEDS = 20 if os.environ.get("QUORATE_SOAK") else 1
@@ -37,6 +36,17 @@ INJECTIONS = (
     "deafen source",
     "depose leader",
 )
+STEPS = (
+    "asked",
+    "covered",
+    "quiesced",
+    "checkpointed",
+    "prepared",
+    "binding",
+    "bound",
+    "handed_on",
+)
+"""The steps of a move at its source, in order; `on_step` is called at each."""
 STRATEGIES = ("checkpoint_restore", "state_transfer", "cold_start")
 LEASE_S = 0.8
 BEFORE_S, CHECK_S = 0.3, 0.05

@@ -15,7 +15,6 @@ from quorate.consistency.ring.placement import (
     Placement,
     Ring,
     bucket_of,
-    destinations,
     owners,
     partition_of,
     point,
@@ -24,6 +23,15 @@ from quorate.consistency.ring.placement import (
 from quorate.core.errors import UsageError
 
 HOSTS = tuple(f"host-{number}" for number in range(8))
+
+
+def destinations(ring: Ring, partition: int, replicas: int) -> tuple[str, ...]:
+    """Return the recipients of an update: the owners and, during a move, the previous owners."""
+    now = owners(ring, partition, replicas)
+    if ring.before is None:
+        return now
+    then = ranking(ring.before, partition)[:replicas]
+    return now + tuple(host for host in then if host not in now)
 
 
 def test_points_and_rankings_never_change() -> None:
