@@ -31,7 +31,7 @@ class Cart(quorate.Agent):
 
     @quorate.shared  # read-only, so it may run concurrently with other turns
     async def content(self) -> dict[str, int]:
-        return {sku: await self.state.get(sku) for sku in await self.state.keys()}
+        return {sku: await self.state.get(sku, default=0) for sku in await self.state.keys()}
 
 
 async def cart_of(request: web.Request) -> Any:

@@ -353,23 +353,24 @@ class KV:
     ) -> TxnResult: ...
     @overload
     def get(
-        self,
-        key: str,
-        *,
-        type: builtins.type[V] | None = None,
-        level: Level = "linearizable",
-        timeout: float | None = None,
-    ) -> V | None: ...
+        self, key: str, *, type: builtins.type[_T], level: Level = ..., timeout: float | None = None
+    ) -> _T | None: ...
     @overload
     def get(
         self,
         key: str,
         *,
-        type: builtins.type[V] | None = None,
-        level: Level = "linearizable",
-        default: _T,
+        type: builtins.type[_T],
+        default: D,
+        level: Level = ...,
         timeout: float | None = None,
-    ) -> V | _T: ...
+    ) -> _T | D: ...
+    @overload
+    def get(self, key: str, *, level: Level = ..., timeout: float | None = None) -> Any | None: ...
+    @overload
+    def get(
+        self, key: str, *, default: Any, level: Level = ..., timeout: float | None = None
+    ) -> Any: ...
     def get_record(
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Record | None: ...
@@ -771,6 +772,8 @@ class Store(Generic[V]):
     ) -> Receipt_: ...
     @overload
     def get(self, key: str, **options: Unpack[ReadOptions]) -> V | None: ...
+    @overload
+    def get(self, key: str, *, default: V, **options: Unpack[ReadOptions]) -> V: ...
     @overload
     def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
     @overload

@@ -91,7 +91,7 @@ class Heavy(quorate.Agent):
     async def held_bytes(self) -> int:
         """Return the total size of the state, in the store and in memory."""
         found = await self.state.keys("piece/")
-        stored = [await self.state.get(key) for key in found]
+        stored = [await self.state.get(key, default=b"") for key in found]
         return sum(len(piece) for piece in stored) + len(getattr(self, "data", b""))
 
     async def ask_number(self, n: int) -> int:

@@ -200,6 +200,7 @@ def _value(entry: Entry) -> str | list[str] | None:
     """Return the value without its padding, or the elements of a set."""
     if not entry.exists:
         return None
+    assert entry.value is not None
     if entry.type == "register":
         return entry.value.rstrip()
     return sorted(element.rstrip() for element in entry.value)

@@ -42,7 +42,7 @@ from quorate.core.machine.reads import check_key_count
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
-from quorate.core.typed import V
+from quorate.core.typed import D, V
 from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
@@ -521,23 +521,26 @@ class KV:
 
     @overload
     async def get(
-        self,
-        key: str,
-        *,
-        type: type[V] | None = None,
-        level: Level = "linearizable",
-        timeout: float | None = None,
-    ) -> V | None: ...
+        self, key: str, *, type: type[T], level: Level = ..., timeout: float | None = None
+    ) -> T | None: ...
     @overload
     async def get(
         self,
         key: str,
         *,
-        type: type[V] | None = None,
-        level: Level = "linearizable",
-        default: T,
+        type: type[T],
+        default: D,
+        level: Level = ...,
         timeout: float | None = None,
-    ) -> V | T: ...
+    ) -> T | D: ...
+    @overload
+    async def get(
+        self, key: str, *, level: Level = ..., timeout: float | None = None
+    ) -> Any | None: ...
+    @overload
+    async def get(
+        self, key: str, *, default: Any, level: Level = ..., timeout: float | None = None
+    ) -> Any: ...
     async def get(
         self,
         key: str,

@@ -34,6 +34,7 @@ RANKS = {
     "core/platform": -1,
     "core/tasks": 0,
     "core/context_manager_errors": 0,
+    "core/public_api": 0,
     "core/clock": 0,
     "core/codec": 0,
     "core/value_checks": 0,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from types import EllipsisType
-from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Self, cast
 
 from quorate.consistency.store.levels import PlainLevel
 from quorate.core.retry import Retry
@@ -63,12 +63,8 @@ async def _stop(activation: Activation, reason: str) -> None:
 
 # mypy types `consistency = "strong"` as Literal["strong"], and then forbids another level in a
 # subclass. It infers `str`, and still checks the value, if the declarations in `Agent` and
-# `AgentHooks` are incompatible. mypy treats the name MYPY as true.
-MYPY = False
-if MYPY:
-    ClassLevel: TypeAlias = PlainLevel | EllipsisType
-else:
-    ClassLevel: TypeAlias = PlainLevel
+# `AgentHooks` are incompatible. `EllipsisType` serves only that purpose.
+ClassLevel = PlainLevel | EllipsisType
 
 
 class Agent(AgentHooks):

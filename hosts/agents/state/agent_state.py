@@ -19,7 +19,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
-from quorate.core.typed import V
+from quorate.core.typed import D
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
@@ -278,13 +278,15 @@ class AgentState(PublicApi, TypedKeys):
     # --- reading ----------------------------------------------------------------------------------
 
     @overload
-    async def get(
-        self, key: str, *, type: type[V] | None = None, **options: Unpack[ReadOptions]
-    ) -> V | None: ...
+    async def get(self, key: str, *, type: type[T], **options: Unpack[ReadOptions]) -> T | None: ...
     @overload
     async def get(
-        self, key: str, *, type: type[V] | None = None, default: T, **options: Unpack[ReadOptions]
-    ) -> V | T: ...
+        self, key: str, *, type: type[T], default: D, **options: Unpack[ReadOptions]
+    ) -> T | D: ...
+    @overload
+    async def get(self, key: str, **options: Unpack[ReadOptions]) -> Any | None: ...
+    @overload
+    async def get(self, key: str, *, default: Any, **options: Unpack[ReadOptions]) -> Any: ...
     async def get(
         self,
         key: str,

@@ -17,6 +17,7 @@ class Cart(quorate.Agent):
     async def count(self) -> int:
         assert_type(await self.state.get("k", type=Config), Config | None)
         assert_type(await self.state.get("k", type=Config, default=Config(1)), Config)
+        assert_type(await self.state.get("k", default=[]), Any)
         items: list[str] = await self.state.get("items", default=[])
         return await self.state.get("n", default=0) + self.state.local.get("n", 0) + len(items)
 
