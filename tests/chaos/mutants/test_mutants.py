@@ -58,11 +58,9 @@ def _overrides(made: type, own: type) -> bool:
     """Some class between the two defines a method that the product's class has (or an
     attribute)."""
     between = made.__mro__[: made.__mro__.index(own)]
-    return any(
-        name in dir(own) and name not in ("__module__", "__doc__", "__slots__", "__qualname__")
-        for cls in between
-        for name in vars(cls)
-    )
+    implicit = ("__module__", "__doc__", "__slots__", "__qualname__")
+    implicit += ("__abstractmethods__", "_abc_impl")
+    return any(name in dir(own) and name not in implicit for cls in between for name in vars(cls))
 
 
 @pytest.mark.parametrize("name", sorted(LIVE_MUTANTS))
