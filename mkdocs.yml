@@ -172,6 +172,12 @@ nav:
           - Architecture: internals/architecture.md
           - Raft: internals/raft.md
           - Formats: internals/formats.md
+      - Features:
+          - Storage: internals/storage.md
+          - Stores: internals/stores.md
+          - Agents and runs: internals/agents.md
+          - Queues and topics: internals/queues.md
+          - Tracing: internals/tracing.md
       - Verification:
           - Chaos tests: internals/chaos-tests.md
           - Simulation: internals/simulation.md
