@@ -60,17 +60,17 @@ services:
       - keys-prometheus:/keys/prometheus
   a:
     <<: *host
-    command: [--id=a, "--advertise=a:7400"]
+    command: [--id=a]
     ports: ["127.0.0.1:7501:7501"]
     volumes: ["data-a:/data", "keys-a:/keys:ro"]
   b:
     <<: *host
-    command: [--id=b, "--advertise=b:7400"]
+    command: [--id=b]
     ports: ["127.0.0.1:7502:7501"]
     volumes: ["data-b:/data", "keys-b:/keys:ro"]
   c:
     <<: *host
-    command: [--id=c, "--advertise=c:7400"]
+    command: [--id=c]
     ports: ["127.0.0.1:7503:7501"]
     volumes: ["data-c:/data", "keys-c:/keys:ro"]
   cli:

@@ -57,7 +57,8 @@ class Admin:
                     if known is not None:
                         await kv.delete(host_id, timeout=ANNOUNCE_TIMEOUT_S)
                     key = host_id + WILDCARD_SUFFIX
-                    address = scheme + separator + join(parse(self._host.address)[0], port)
+                    own = self._host.runtime.own_address.address or self._host.address
+                    address = scheme + separator + join(parse(own)[0], port)
                     known = await kv.get(key, timeout=ANNOUNCE_TIMEOUT_S)
                 if known != address:
                     await kv.put(key, address, timeout=ANNOUNCE_TIMEOUT_S)
