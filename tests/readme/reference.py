@@ -15,7 +15,7 @@ from quorate.hosts.cli.parser import build
 from tests.readme.words import EVERYWHERE, commands
 from tests.tidy.source import ROOT
 
-OPERATIONS_HEAD = "| Name | Request | Description | Parameters |\n| --- | --- | --- | --- |\n"
+OPERATIONS_HEAD = "| Request and name | Description |\n| --- | --- |\n"
 GAPS_HEAD = "| Missing from | Operations | Reason |\n| --- | --- | --- |\n"
 TRANSPORTS = {"python": "Python", "client": "Clients", "command": "The command"}
 
@@ -44,7 +44,8 @@ def _row(operation: Operation) -> str:
     parameters = "; ".join(filter(None, (body, whole, names("query", "header"))))
     request = f"{operation.method} `{operation.path.replace('+}', '}')}`"
     about = " ".join(operation.about.split()).removesuffix(".") + "."
-    return _cells(f"`{operation.name}`", request, about, parameters)
+    about += f"<br>Parameters: {parameters}." if parameters else ""
+    return _cells(f"{request}<br>`{operation.name}`", about)
 
 
 def _gaps() -> list[str]:

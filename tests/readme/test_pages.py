@@ -87,10 +87,14 @@ def test_the_tests_of_a_page_pass(tmp_path: Path, page: Path) -> None:
 
 
 def test_every_block_of_the_manual_is_of_a_kind_that_runs() -> None:
-    """JSON blocks must parse. Text blocks show the output of a command or a log."""
+    """JSON blocks must parse. Text blocks show the output of a command or a log.
+
+    Console blocks have commands that need a deployment, which the tests cannot type.
+    """
+    kinds = {"python", "sh", "console", "json", "toml", "text", "yaml", "mermaid", ""}
     for page in PAGES[1:]:
         fences = re.findall(r"^```(.*)$", page.read_text(encoding="utf-8"), flags=re.MULTILINE)
-        assert set(fences[::2]) <= {"python", "sh", "json", "toml", "text", "yaml", "mermaid", ""}
+        assert set(fences[::2]) <= kinds, page
         assert all(json.loads(block.text) for block in blocks(page, "json"))
 
 

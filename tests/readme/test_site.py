@@ -41,8 +41,10 @@ async def test_search_diagrams_and_tables_work(site):
         tab = await context.new_page()
         await tab.set_viewport_size({"width": 1280, "height": 800})
         await tab.goto((site / "index.html").as_uri())
+        search = tab.get_by_role("textbox", name="Search")
+        await search.click()
         await expect(tab.locator(".md-search-result__meta")).to_contain_text("Type to start")
-        await tab.get_by_role("textbox", name="Search").press_sequentially("fencing")
+        await search.press_sequentially("fencing")
         result = tab.locator(".md-search-result a[href*='guide/locks']").first
         await expect(result).to_be_attached()
 
