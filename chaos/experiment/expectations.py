@@ -13,9 +13,10 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from typing import Final
 
-from quorate.chaos.experiment.model import Expectation, Experiment
+from quorate.chaos.experiment.model import Expectation, Experiment, client_operations
 from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
 from quorate.chaos.report import units
 from quorate.chaos.report.fault_spans import Fault, Frame, film
@@ -104,7 +105,7 @@ class _Timing:
 
     def __init__(self, experiment: Experiment, expectation: Expectation, recorded: RunData):
         self._expectation, self._recorded = expectation, recorded
-        self._hosts = tuple(experiment.hosts)
+        self._hosts, self._mix = tuple(experiment.hosts), experiment.operations
         self._interval_s = interval_s(expectation, experiment.operations)
         self._begin_s, self._end_s = (t - recorded.zero_s for t in recorded.run["timeline"])
         faults = [_with_last_sync(fault) for fault in recorded.faults]
@@ -229,10 +230,12 @@ class _Timing:
 
     def _latency(self, counted: Sequence[Call]) -> Finding:
         limit_s, wanted = self._expectation.limit_s or 0.0, self._expectation.percentile
-        times = sorted((c.took_s or 0.0) if c.outcome == "ok" else math.inf for c in counted)
-        if not times:
+        if not counted:
             return "unknown", "none of these operations was issued on a host that counts"
-        fast, failed = bisect_left(times, limit_s), times.count(math.inf)
+        made = [_acknowledged_at(call) - call.start for call in counted]
+        missed = [took_s for group in self._calls for took_s in self._missed(group, limit_s)]
+        times = sorted(made + missed)
+        fast, failed = bisect_left(times, limit_s), made.count(math.inf)
         reason = (
             f"{fast} of {len(times)} calls ({math.floor(1000 * fast / len(times)) / 10:g}%) did"
         )
@@ -241,7 +244,32 @@ class _Timing:
             reason += f"; {wanted:g}% took up to {units.seconds(took_s)}"
         if failed:
             reason += f"; {failed} failed"
+        if missed:
+            reason += f"; {len(missed)} were due but could not be made"
         return "held" if took_s < limit_s else "broken", reason
+
+    def _missed(self, group: tuple[str, str, str], limit_s: float) -> Iterator[float]:
+        """Yield the latency of each call that was due while its client was blocked or down.
+
+        Without these calls, the slowest periods would weigh the least (coordinated omission).
+        Each lasts from when it was due until the client's next call ends, and shares its outcome.
+        """
+        host = group[2]
+        for number, operation in enumerate(client_operations(self._mix, host)):
+            if (operation.level, operation.kind, host) != group:
+                continue
+            worker, apart_s = f"{host}/{number}", operation.clients / operation.rate
+            calls = [call for call in self._calls[group] if call.worker == worker]
+            for last, following in pairwise([None, *calls, None]):
+                since = last.start if last else self._begin_s
+                # A call that was due just before the end might still have been in time.
+                until = following.start if following else self._end_s - limit_s
+                ended = _until(following) if following else self._end_s
+                # Clients vary their interval, so only a whole further one shows a missed call.
+                for step in range(1, int((until - since) / apart_s)):
+                    due = since + step * apart_s
+                    if not any(due < end and ended >= begin for begin, end in self._excused[group]):
+                        yield _acknowledged_at(following) - due
 
     def _describe(self, outage: Outage, what: str) -> str:
         ending = "" if outage.recovered else ", until the experiment ended"
@@ -266,6 +294,10 @@ def _narrow_as_cut(frame: Frame) -> Frame:
 
 def _until(call: Call) -> float:
     return math.inf if call.end is None else call.end
+
+
+def _acknowledged_at(call: Call | None) -> float:
+    return _until(call) if call and call.outcome == "ok" else math.inf
 
 
 def _overlaps(call: Call, periods: Sequence[Period]) -> bool:

@@ -5,7 +5,7 @@ All values have been validated. Times are seconds since the load began, unless s
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -76,6 +76,11 @@ class Operation:
     line: int = 0
     replicas: int = 3
     """The number of hosts that keep each key of the store."""
+
+
+def client_operations(mix: Sequence[Operation], host: str) -> list[Operation]:
+    """Return the operation of each client of a host, indexed by the client's number."""
+    return [entry for entry in mix if host in entry.hosts for _ in range(entry.clients)]
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.experiment import checks
 from quorate.chaos.experiment.agent_loader import agent_class
-from quorate.chaos.experiment.model import Operation
+from quorate.chaos.experiment.model import Operation, client_operations
 from quorate.chaos.workloads.workload import Invoke, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
@@ -67,12 +67,8 @@ class MixWorkload(Workload):
             await store.get("setup", timeout=SETUP_S)
 
     def clients_of(self, host: str, count: int, rate: float) -> list[tuple[Invoke, float]]:
-        return [
-            (self._invoker(one), one.rate / one.clients)
-            for one in self._operations
-            if host in one.hosts
-            for _ in range(one.clients)
-        ]
+        operations = client_operations(self._operations, host)
+        return [(self._invoker(entry), entry.rate / entry.clients) for entry in operations]
 
     def _invoker(self, operation: Operation) -> Invoke:
         if operation.kind == "call":

@@ -54,7 +54,7 @@ def decided(
         [json.dumps(event) + "\n" for event in sorted(events, key=lambda event: event["time"])],
         [json.dumps({**(fault or {}), "phase": phase, "t": t}) for phase, t in phases],
     )
-    mix = (Operation("write", level, HOSTS),)
+    mix = (Operation("write", level, HOSTS, rate=10, clients=1),)
     expected = (parse_expectation(text, HOSTS),)
     experiment = Experiment("x", Path(), {host: {} for host in HOSTS}, 10, mix, (), expected)
     (found,) = evaluate(experiment, record, verdicts)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from math import inf
 from pathlib import Path
 from unittest.mock import ANY, AsyncMock
@@ -49,6 +50,32 @@ def test_slow_disks_delay_writes_until_the_fault_ends(tmp_path: Path) -> None:
     assert record.run["verdict"] == "held", reasons_of(record)
     [report] = tmp_path.glob("runs/*-virtual-*/report.html")
     assert "slow the disk of b by 300 ms" in report.read_text()
+
+
+@pytest.mark.parametrize(
+    ("action", "verdict"),
+    [
+        ("slow the disk of all by 1 s for 3 s", "broken"),
+        ("stall the disk of all", "broken"),
+        ("pause all for 3 s", "broken"),
+        ("kill all for 3 s", "broken"),
+        ("kill a follower for 3 s", "held"),
+        ("stall the disk of a follower", "held"),
+    ],
+)
+def test_a_share_includes_the_due_calls_of_hosts_that_count(
+    tmp_path: Path, action: str, verdict: str
+) -> None:
+    expect = "80% of strong writes take less than 200 ms"
+    operation = f'read = "local"\nrate = 1\n[[operations]]\n{STRONG}'
+    record = run(write(tmp_path, f"at 3 s {action}", expect=expect, operation=operation))
+    [result] = record.run["expectations"]
+    assert result["verdict"] == verdict
+    missed = re.search(r"of (\d+) calls.* were due but could not be made", result["reason"])
+    if verdict == "held":
+        assert not missed
+    else:
+        assert missed and int(missed[1]) == pytest.approx(3 * 5 * 8, rel=0.15)
 
 
 def test_stalled_disks_stop_writes_until_they_are_healed(tmp_path: Path) -> None:
