@@ -7,7 +7,7 @@ is startup, not an outage, if it ends before the first fault.
 
 Latency is not an outage. While links or disks are slow, a wait in which no call fails is an outage
 only if it is much longer than the calls that succeed under the same faults. The cluster has an
-outage only while one of its hosts has one.
+outage only if every host that was called meanwhile has one.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ def measure(
             acknowledged = sum(call.outcome == "ok" for call in own)
             gaps = _without_latency(_gaps(own, down, min_s, first_fault), own, slowed)
             if host is None and services:  # the median of all hosts hides a slow host's latency
-                gaps = tuple(gap for gap in gaps if any(_meets(gap, one) for one in services))
+                gaps = tuple(gap for gap in gaps if _is_shared(gap, services, group))
             services.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
         found += [services[-1], *services[:-1]]
     return found
@@ -198,8 +198,17 @@ def _end(call: Call) -> float:
     return call.start if call.end is None else call.end
 
 
-def _meets(gap: Outage, service: Service) -> bool:
-    return any(outage.start < gap.end and gap.start < outage.end for outage in service.outages)
+def _is_shared(gap: Outage, services: Sequence[Service], calls: Sequence[Call]) -> bool:
+    """Return whether hosts had an outage during a gap, and none merely served slowly."""
+    stopped = {
+        service.host
+        for service in services
+        if any(outage.start < gap.end and gap.start < outage.end for outage in service.outages)
+    }
+    # A host that was first called just before the gap ended does not show that it served.
+    until = gap.end - OUTAGE_MIN_S
+    called = {call.host for call in calls if call.start <= until and _end(call) > gap.start}
+    return bool(stopped) and called <= stopped
 
 
 def _gaps(

@@ -160,3 +160,10 @@ def test_the_cluster_has_no_outage_while_no_host_has_one():
     calls = history(*slow, *steady("b", "write", "strong", 0, 2))
     fault = {"name": "latency", "t": 0, "pairs": [["a", "b"]], "kinds": ["slow"]}
     assert not any(periods(outages(calls, [fault])).values())
+
+
+def test_the_cluster_has_no_outage_while_one_host_serves_slowly():
+    slow = [("a", "write", "strong", start, start + 1, "ok") for start in range(6)]
+    calls = history(*slow, ("b", "write", "strong", 0, 2.5, "fail"))
+    fault = {"name": "latency", "t": 0, "pairs": [["a", "b"]], "kinds": ["slow"]}
+    assert [service.text() for service in outages(calls, [fault])] == ["none", "none", "over 2.5 s"]
