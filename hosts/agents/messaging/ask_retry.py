@@ -13,8 +13,8 @@ from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded
-from quorate.core.retry import Retry
+from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 
@@ -79,8 +79,6 @@ class Ask(Protocol):
 class AskRetry:
     """One call, across all its attempts."""
 
-    __slots__ = ("_stops", "future", "id", "method", "sent", "stopping", "target", "task")
-
     def __init__(self, target: str, method: str, sent: Named, future: asyncio.Future[Any]) -> None:
         self.target = target
         self.method = method
@@ -92,6 +90,8 @@ class AskRetry:
         self.task: asyncio.Task[None] | None = None
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
+        self.is_backing_off = False
+        self._outcome = OutcomeTracker()
 
     @property
     def degraded(self) -> bool:
@@ -109,8 +109,10 @@ class AskRetry:
         if self.sent is not None:
             self.sent.cancel()
         if self.stops:
-            self.stopping = True
-            return not self.future.done()
+            self.stopping, was_pending = True, not self.future.done()
+            if self.is_backing_off or self.sent is None:
+                self._end_cancelled()
+            return was_pending
         self._try_no_more()
         return self.future.cancel()
 
@@ -119,6 +121,19 @@ class AskRetry:
         self._try_no_more()
         if self.sent is not None:
             await self.sent.give_up()
+
+    def on_failed(self, error: Unavailable) -> None:
+        """Record an attempt that may be followed by another."""
+        self._outcome.record(error)
+        self.is_backing_off = True
+        if self.stopping:
+            self._end_cancelled()
+
+    def _end_cancelled(self) -> None:
+        self._try_no_more()
+        text = f"agent {self.target!r}, {self.method}: it was cancelled"
+        is_unknown = self._outcome.may_be_applied
+        self.end(OutcomeUnknown(text, request_id=self.id) if is_unknown else Cancelled(text))
 
     def _try_no_more(self) -> None:
         if self.task is not None:
@@ -161,16 +176,18 @@ class AskRetries:
             call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
 
-        def attempt(left_s: float) -> Awaitable[Any]:
+        async def attempt(left_s: float) -> Any:
             nonlocal first
-            present, first = first, None
-            if present is None:
-                if call.stopping:
-                    raise Cancelled(f"agent {target!r}, {method}: it was cancelled")
-                present = self._ask(target, method, args, kwargs, {**sent, "timeout": left_s})
-                call.sent = present
-            assert present.future is not None
-            return present.future
+            present, first, call.is_backing_off = first, None, False
+            try:
+                if present is None:
+                    present = self._ask(target, method, args, kwargs, {**sent, "timeout": left_s})
+                    call.sent = present
+                assert present.future is not None
+                return await present.future
+            except Unavailable as error:
+                call.on_failed(error)
+                raise
 
         work = self._repeat(call, options.get("retry") or ALWAYS, attempt, timeout_s)
         call.task = start_task(self._loop, work, name=f"{method} of {target}")

@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 class Pending:
     """The result of `proxy.ask.method(...)`. Await it, repeatedly if you like, for the reply.
 
-    Cancelling a task that awaits it cancels the call. Use `asyncio.shield` to prevent that.
+    With `on_cancel="stop"`, cancelling a task that awaits it also stops the call.
     """
 
-    __slots__ = ("_message",)
+    __slots__ = ("_message", "_options")
 
-    def __init__(self, message: AskHandle) -> None:
-        self._message = message
+    def __init__(self, message: AskHandle, options: dict[str, Any] | None = None) -> None:
+        self._message, self._options = message, options
 
     def __await__(self) -> Generator[Any, None, Any]:
         future = self.future
@@ -40,7 +40,9 @@ class Pending:
         try:
             return await self.future
         except asyncio.CancelledError:
-            await self._message.give_up()
+            # Any other call was sent to be handled. A client knows only its own options.
+            if self._message.stops or (self._options or {}).get("on_cancel") == "stop":
+                await self._message.give_up()
             raise
 
     @property
@@ -137,7 +139,7 @@ class Asks(_Names):
         def send(*args: Any, **kwargs: Any) -> Pending:
             if interceptor.is_in_run() and self._is_durable(method):
                 interceptor.check_unrecorded(name, method, options, "proxy.ask")
-            return Pending(ask(name, method, args, kwargs, options))
+            return Pending(ask(name, method, args, kwargs, options), options)
 
         return send
 

@@ -1,4 +1,4 @@
-"""A cancelled call makes no further attempts."""
+"""What happens to a waiting call when its caller cancels it or stops waiting."""
 
 import asyncio
 
@@ -30,11 +30,22 @@ async def test_a_refused_call_is_not_retried_once_it_is_cancelled(quorate_cluste
     till.tell.work()
     await asyncio.sleep(0.1)  # tidy-ok: virtual time
     till.tell.work()
-    retry = quorate.Retry(20, delay=0.5, delay_max=0.5)
+    retry = quorate.Retry(20, delay=2, delay_max=2)
     pending = till.options(retry=retry, on_cancel="stop").ask.pay()
     await asyncio.sleep(after_s)  # tidy-ok: virtual time
     assert pending.cancel()
     with pytest.raises(quorate.Cancelled):
-        await pending
+        await asyncio.wait_for(pending, 0.2)
     await asyncio.sleep(5)  # tidy-ok: virtual time
     assert not await till.is_paid()
+
+
+@pytest.mark.quorate(hosts=1, agents=[Till], virtual=True, seeds=1)
+async def test_an_ordinary_ask_is_handled_although_its_wait_timed_out(quorate_cluster):
+    till = await quorate_cluster.hosts["a"].agents.start(Till, "till")
+    till.tell.work()
+    await asyncio.sleep(0.1)  # tidy-ok: virtual time
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(till.ask.pay(), 0.05)
+    await asyncio.sleep(1)  # tidy-ok: virtual time
+    assert await till.is_paid()
