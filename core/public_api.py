@@ -5,9 +5,14 @@ Many of them were released without a leading underscore, so they must keep their
 
 from __future__ import annotations
 
-from abc import ABCMeta
 from inspect import currentframe, getmodulename
 from traceback import walk_stack
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from abc import ABCMeta as _Metaclass
+else:
+    _Metaclass = type(Protocol)  # so that a program's subclass may also derive from a protocol
 
 
 def is_called_by(*modules: str) -> bool:
@@ -17,11 +22,13 @@ def is_called_by(*modules: str) -> bool:
 
 
 def internal_names(cls: type) -> set[str]:
-    """Return the names that a class and its bases list in `_internal`."""
-    return {name for part in cls.__mro__ for name in vars(part).get("_internal", "").split()}
+    """Return the names that a class and its bases list in `_quorate_hidden`."""
+    return {name for part in cls.__mro__ for name in vars(part).get("_quorate_hidden", "").split()}
 
 
-class _PublicClass(ABCMeta):
+class _PublicClass(_Metaclass):
+    __instancecheck__ = type.__instancecheck__  # that of protocols is slow
+
     def __dir__(cls) -> set[str]:
         # Programs that inspect a class, as `mock.create_autospec` does, need all its members.
         names = set(super().__dir__())
@@ -29,9 +36,10 @@ class _PublicClass(ABCMeta):
 
 
 class PublicApi(metaclass=_PublicClass):
-    """The base of a public class that lists internal members in the string `_internal`."""
+    """The base of a public class that lists internal members in the string `_quorate_hidden`."""
 
     __slots__ = ()
 
     def __dir__(self) -> set[str]:
-        return set(super().__dir__()) - internal_names(type(self))
+        names = set(super().__dir__())
+        return names if is_called_by("mock") else names - internal_names(type(self))

@@ -62,7 +62,7 @@ class Cache(PublicApi):
         ```
     """
 
-    _internal = "reconfigure"
+    _quorate_hidden = "reconfigure"
 
     def __init__(
         self,

@@ -92,7 +92,7 @@ class Handle(PublicApi, Generic[V]):
     was never written.
     """
 
-    _internal = "empty fresh"
+    _quorate_hidden = "empty fresh"
 
     kind = ""
     empty: Any = None

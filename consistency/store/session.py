@@ -38,7 +38,7 @@ class Session(PublicApi):
         ```
     """
 
-    _internal = "covered is_known_covered is_read past rewind saw vector when_closed"
+    _quorate_hidden = "covered is_known_covered is_read past rewind saw vector when_closed"
 
     _scope: CancelScope | None = None
 

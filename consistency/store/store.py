@@ -87,7 +87,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         ```
     """
 
-    _internal = "read_crdt"
+    _quorate_hidden = "read_crdt"
 
     def __init__(self, parts: StoreComponents, defaults: Defaults) -> None:
         self._parts = parts

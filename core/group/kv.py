@@ -33,7 +33,7 @@ from quorate.core.group.read_modify_write import change
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
-from quorate.core.group.watch import Watch, first_revision, with_type
+from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
@@ -701,7 +701,7 @@ class KV:
             UsageError: Both `after` and `from_revision` are given, or the revision is negative.
         """
         first = first_revision(after, from_revision)
-        return with_type(self._group.watch("kv", prefix, self._ns, first), type)
+        return set_value_type(self._group.watch("kv", prefix, self._ns, first), type)
 
     async def follow(
         self, prefix: str = "", *, type: type[V] | None = None, timeout: float | None = None

@@ -56,7 +56,7 @@ class Lease(PublicApi):
         ```
     """
 
-    _internal = "become_lost no_longer"
+    _quorate_hidden = "become_lost no_longer"
 
     def __init__(self, leases: Leases, hold: LeaseValidity) -> None:
         self._leases = leases
@@ -129,7 +129,7 @@ class Leases(PublicApi):
     `host.leases`.
     """
 
-    _internal = (
+    _quorate_hidden = (
         "drop holds_shorter_than keep lose_all now on_gone on_leader on_lost "
         "on_snapshot_installed on_woke require revoke_session stop undoing"
     )

@@ -165,7 +165,9 @@ class Followed(Mapping[str, V]):
         """
         with self._keeper.lock:
             values = dict(self._values())
-        return {key: self._checked(value) for key, value in values.items()}
+        for value in values.values() if self._keeper.kind else ():
+            self._checked(value)
+        return values
 
     def __getitem__(self, key: str) -> V:
         with self._keeper.lock:

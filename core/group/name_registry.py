@@ -13,7 +13,7 @@ from quorate.core.errors import UsageError
 from quorate.core.group.kv import Level
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.watch import Watch, first_revision, with_type
+from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Command, Policy
 from quorate.core.machine.machine import Machine
@@ -330,6 +330,6 @@ class Registry:
         Raises:
             UsageError: Both `after` and `from_revision` are given, or the revision is negative.
         """
-        return with_type(
+        return set_value_type(
             self._group.watch("name", prefix, None, first_revision(after, from_revision)), type
         )

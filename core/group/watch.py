@@ -81,7 +81,7 @@ def as_type(value: object, kind: type[V], key: str) -> V:
     return typed.read(value, kind, f"the value of {key!r}")
 
 
-def with_type(watch: Watch, kind: type[V] | None) -> Watch[V]:
+def set_value_type(watch: Watch, kind: type[V] | None) -> Watch[V]:
     """Make a new watch convert its values, unless `kind` is None."""
     watch._kind = kind  # pyright: ignore[reportPrivateUsage]
     return watch
@@ -106,7 +106,7 @@ class Watch(PublicApi, Generic[V]):
         ```
     """
 
-    _internal = "take_page"
+    _quorate_hidden = "take_page"
 
     def __init__(
         self,

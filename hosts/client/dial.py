@@ -19,6 +19,7 @@ import ssl
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
@@ -340,7 +341,7 @@ class Dialler:
             )
             self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
         if address.tls and self._tls is None:
-            self._tls = _tls_context(None)
+            self._tls = _system_tls_context(None)
         ws = await self._http.ws_connect(
             f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
             protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
@@ -403,6 +404,9 @@ class _Resolver(aiohttp.ThreadedResolver):
 def _tls_context(ca: str | Path | None) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=ca)
     return explain_failures(context, "pass the CA certificate's file as ca=")
+
+
+_system_tls_context = cache(_tls_context)  # loading the system's authorities is slow
 
 
 def _socket(found: tuple[Any, ...]) -> socket.socket:

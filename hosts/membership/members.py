@@ -58,7 +58,7 @@ class Members(PublicApi):
     Any host can make a change, because it forwards the request to the leader.
     """
 
-    _internal = "announce ask_leader departure keep_addresses"
+    _quorate_hidden = "announce ask_leader departure keep_addresses"
 
     def __init__(
         self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil

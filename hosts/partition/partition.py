@@ -78,7 +78,7 @@ class Partition(PublicApi):
     distinguished from an unreachable one.
     """
 
-    _internal = (
+    _quorate_hidden = (
         "listeners look on_changed on_diverged on_exchange on_links open_reports start stop stores"
     )
 

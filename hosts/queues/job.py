@@ -90,7 +90,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         ```
     """
 
-    _internal = "taken_with"
+    _quorate_hidden = "taken_with"
 
     def __init__(self, home: QueueRef, shown: View) -> None:
         self._home = home

@@ -61,7 +61,7 @@ class Settings(PublicApi):
     `ConfigError`.
     """
 
-    _internal = "listed_peers peers_name"
+    _quorate_hidden = "listed_peers peers_name"
 
     cluster: str = "quorate"
     """The name of the cluster. Hosts of different clusters reject each other."""

@@ -59,7 +59,7 @@ class Cluster(PublicApi):
         ```
     """
 
-    _internal = "prepare"
+    _quorate_hidden = "prepare"
 
     _programs: HostPrograms | None = None
     """Set by the pytest plugin, which runs the user's code on each host."""

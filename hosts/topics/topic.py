@@ -334,7 +334,7 @@ class TopicWatch(PublicApi, Generic[T]):
     Iteration can continue after `Compacted`, `WrongType` and `Unreadable`, but not after `Stopped`.
     """
 
-    _internal = "reader"
+    _quorate_hidden = "reader"
 
     def __init__(self, reader: Reader | Member, kind: type[T] | None) -> None:
         self.reader, self._kind = reader, kind

@@ -3,7 +3,8 @@
 import pydoc
 import re
 import rlcompleter
-from unittest.mock import create_autospec
+from typing import Protocol
+from unittest.mock import Mock, create_autospec
 
 import pytest
 
@@ -47,3 +48,18 @@ async def test_completion_offers_exactly_the_documented_members():
 
 def test_a_mock_of_a_class_keeps_the_internal_members():
     assert create_autospec(quorate.Host).wait_until
+    assert Mock(spec=quorate.Cluster.local(1)).prepare
+
+
+@pytest.mark.parametrize("cls", [quorate.Host, quorate.Cluster, quorate.Pool])
+def test_a_subclass_may_have_a_protocol_and_private_names_of_its_own(cls):
+    class Named(Protocol):
+        def label(self) -> str: ...
+
+    class Subclass(cls, Named):
+        def _internal(self):
+            pass
+
+    instance = object.__new__(Subclass)
+    assert "label" in dir(instance)
+    assert isinstance(instance, cls)

@@ -131,7 +131,7 @@ class Agents(PublicApi):
         ```
     """
 
-    _internal = "given given_now"
+    _quorate_hidden = "given given_now"
 
     def __init__(
         self,

@@ -21,7 +21,7 @@ ProxyOf = Callable[[Any, str, Any], Any]
 class Blueprint(PublicApi):
     """The base class of `Pool` and `Supervisor`."""
 
-    _internal = "as_args found_as handle plan"
+    _quorate_hidden = "as_args found_as handle plan"
 
     def plan(self, kind_of: KindOf) -> dict[str, Any]:
         raise NotImplementedError

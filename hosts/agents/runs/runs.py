@@ -121,7 +121,7 @@ class Runs(PublicApi):
         ```
     """
 
-    _internal = "answer_of known"
+    _quorate_hidden = "answer_of known"
 
     def __init__(
         self,

@@ -64,7 +64,7 @@ class AgentState(PublicApi, TypedKeys):
         ```
     """
 
-    _internal = (
+    _quorate_hidden = (
         "begin close export_local import_local in_doubt once read_crdt read_hidden settled "
         "used_bytes write_hidden"
     )

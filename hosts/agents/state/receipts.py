@@ -13,7 +13,7 @@ from quorate.core.public_api import PublicApi
 class TurnReceipt(PublicApi):
     """The receipt that all writes of one turn share. It is filled in when the turn commits."""
 
-    _internal = "minting past to_plain"
+    _quorate_hidden = "minting past to_plain"
 
     committed = False
     """Whether the turn has been committed."""
