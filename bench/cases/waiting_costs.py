@@ -25,7 +25,7 @@ WORKER_HOSTS = 27
 class WaitingGroup(HttpGroup):
     """Three hosts that accept clients and can start sleeping runs."""
 
-    command_set: ClassVar[str] = "waiting:WaitingCommands"
+    command_set: ClassVar[str] = "sleeping_runs:WaitingCommands"
 
 
 async def ask(context: Context) -> None:

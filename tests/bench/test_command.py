@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import json
 import os
+import pkgutil
 import subprocess
 import sys
 from contextlib import suppress
@@ -20,11 +21,20 @@ from quorate.bench.cases import QUESTIONS
 from quorate.bench.cases.context import Context
 from quorate.bench.plan import FULL, QUICK
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
+from quorate.bench.systems.quorate_kv import RaftGroup
 from tests.bench.support import result
 
 pytestmark = pytest.mark.processes
 
 ENV = {**os.environ, "PYTHONPATH": str(Path(quorate.__file__).parent.parent)}
+
+
+def test_every_group_names_a_command_set_that_exists() -> None:
+    groups = [RaftGroup]
+    while groups:
+        group = groups.pop()
+        assert pkgutil.resolve_name(f"quorate.bench.workers.{group.command_set}")
+        groups += group.__subclasses__()
 
 
 def test_the_main_command_hands_over() -> None:
