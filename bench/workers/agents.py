@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from typing import Any, ClassVar
+from typing import Any
 
 import quorate
 from quorate.bench.load.durable_runs import STEPS, whole_runs
@@ -25,15 +25,6 @@ METHODS = {"ask": "ask_number", "once": "ask_number"}
 
 class AgentHostCommands(AgentCommands, HostCommands):
     """The commands that a host with agents accepts."""
-
-    commands: ClassVar[tuple[str, ...]] = (
-        "drain",
-        "undrain",
-        "fill_state",
-        "moves",
-        "stop_agents",
-        "step_load",
-    )
 
     def __init__(self, host: quorate.Host) -> None:
         super().__init__(host)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any
 
 from quorate.bench.load.closed_loop import call_each, closed_loop
 from quorate.bench.load.nonyielding_calls import bursts
@@ -41,8 +41,6 @@ def item(number: int, count: int) -> int:
 
 class GrowthCommands(StoreCommands, AgentHostCommands):
     """The commands of the growth benchmark."""
-
-    commands: ClassVar[tuple[str, ...]] = ("prepare", "put_in", "use", "add_learner")
 
     async def prepare(self, command: Command) -> Any:
         """Define the store and start the agents that will be called."""

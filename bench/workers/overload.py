@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Any, ClassVar
+from typing import Any
 
 from quorate.bench.load.closed_loop import closed_loop
 from quorate.bench.load.overload import offer
@@ -17,8 +17,6 @@ KEYS = 100
 
 class OverloadCommands(AgentHostCommands):
     """Accepts a closed or an open loop of `kv.put` or of calls to a slow agent."""
-
-    commands: ClassVar[tuple[str, ...]] = ("overload",)
 
     async def overload(self, command: Command) -> dict[str, Any]:
         """Run one load.

@@ -12,7 +12,7 @@ import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, ClassVar
+from typing import Any
 
 import quorate
 from quorate.bench.load.closed_loop import call_each
@@ -43,12 +43,6 @@ async def _until(due_ns: int) -> None:
 
 class ProbeCommands(StoreCommands):
     """Adds commands that measure individual calls to `StoreCommands`."""
-
-    commands: ClassVar[tuple[str, ...]] = (
-        *("pace", "trials", "write_versions", "versions_begun"),
-        *("stop_versions", "read_versions", "counted", "fill_strong"),
-        *("add_one", "sums", "conflicts"),
-    )
 
     def __init__(self, host: quorate.Host) -> None:
         super().__init__(host)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, ClassVar
+from typing import Any
 
 import quorate
 from quorate.bench.workers.kv_commands import HostCommands
@@ -31,8 +31,6 @@ class Napper(quorate.Agent):
 
 class WaitingCommands(HostCommands):
     """The commands of the `waiting` benchmark."""
-
-    commands: ClassVar[tuple[str, ...]] = ("start_naps",)
 
     async def start_naps(self, command: Command) -> None:
         """Start `count` runs on this host, and return when all have reached their sleep."""

@@ -13,7 +13,7 @@ import random
 import time
 from array import array
 from collections.abc import Awaitable, Callable
-from typing import Any, ClassVar
+from typing import Any
 
 import quorate
 from quorate.bench.load.closed_loop import Load, answer_load
@@ -45,11 +45,6 @@ def key_of(number: int) -> str:
 
 class StoreCommands(HostCommands):
     """The commands that a host with stores accepts."""
-
-    commands: ClassVar[tuple[str, ...]] = (
-        *("open", "store_load", "generator", "positions", "wait_covers", "content", "lag_watch"),
-        *("lag_load", "lags", "load_states", "repair", "wire", "values", "flush"),
-    )
 
     _session: Any = None
     _lags: array[int] | None = None

@@ -10,7 +10,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable
-from typing import Any, ClassVar
+from typing import Any
 
 from quorate.bench.load.closed_loop import answer_load
 from quorate.bench.workers.kv_commands import HostCommands
@@ -28,8 +28,6 @@ async def _nothing(given: bytes) -> None:
 
 class TopicCommands(HostCommands):
     """The commands of the `topics` benchmark."""
-
-    commands: ClassVar[tuple[str, ...]] = ("publish_load", "start_worker", "job_load", "placed")
 
     _worker: asyncio.Task[None] | None = None
 

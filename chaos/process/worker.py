@@ -6,6 +6,7 @@ This module needs only the standard library, so it also runs in the Python of a 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import sys
 import time
@@ -35,11 +36,11 @@ def emit(kind: str, **fields: Any) -> None:
 
 
 def handlers_of(command_set: object) -> dict[str, Handler]:
-    """Return the methods that an object's class and its base classes list in `commands`."""
+    """Return an object's public async methods whose only parameter is called `command`."""
     return {
         name: getattr(command_set, name)
-        for cls in type(command_set).__mro__
-        for name in vars(cls).get("commands", ())
+        for name, method in inspect.getmembers(type(command_set), inspect.iscoroutinefunction)
+        if name[0] != "_" and list(inspect.signature(method).parameters) == ["self", "command"]
     }
 
 

@@ -17,12 +17,12 @@ from quorate.chaos.process.worker import emit, handlers_of, serve
 from quorate.core.errors import Unavailable
 
 class Base:
-    commands = ("echo", "hang")
+    async def helper(self, name): pass
     async def echo(self, command): return "overridden"
     async def hang(self, command): await asyncio.Event().wait()
 
 class More(Base):
-    commands = ("refuse",)
+    async def _private(self, command): pass
     async def echo(self, command): return command["value"]
     async def refuse(self, command): raise Unavailable("no majority")
 
