@@ -81,27 +81,20 @@ class AdminClient:
         query: Mapping[str, object] | None = None,
         body: Any = ...,
         headers: Mapping[str, str] | None = None,
+        returned: Mapping[str, str] | None = None,
     ) -> Any:
-        """Send a request and return the JSON response. A `body` of None is sent as JSON null."""
-        answer, _ = await self.ask_with(method, path, query=query, body=body, headers=headers)
-        return answer
+        """Send a request and return the JSON response. A `body` of None is sent as JSON null.
 
-    async def ask_with(
-        self,
-        method: str,
-        path: str,
-        *,
-        query: Mapping[str, object] | None = None,
-        body: Any = ...,
-        headers: Mapping[str, str] | None = None,
-        header: str = "",
-    ) -> tuple[Any, str | None]:
-        """Like `ask`, but also return the response header `header`, or None if it is absent."""
+        `returned` maps response headers to the keys under which they are added to the result.
+        """
         data = None if body is ... else json.dumps(body).encode()
         sent = {**(headers or {}), **({"Content-Type": "application/json"} if data else {})}
         request = Request(method, self._target(path, query or {}), sent, data)
         with await self._answered(request) as exchange:
-            return exchange.value, exchange.headers.get(header)
+            for header, key in (returned or {}).items():
+                if header in exchange.headers:
+                    exchange.value[key] = exchange.headers[header]
+            return exchange.value
 
     @asynccontextmanager
     async def download(

@@ -231,9 +231,7 @@ async def _send(
         else:
             {"path": path, "header": headers, "body": body}[field.where][field.name] = value
     where = re.sub(r"\{(\w+)\+?\}", lambda found: segment(path[found[1]]), operation.path)
-    returned = next((one for one in operation.fields if one.is_returned), None)
-    header = returned.name if returned else ""
-    answer, text = await client.ask_with(
-        operation.method, where, query=query, body=body, headers=headers, header=header
+    returned = {one.name: one.attribute for one in operation.fields if one.is_returned}
+    return await client.ask(
+        operation.method, where, query=query, body=body, headers=headers, returned=returned
     )
-    return {**answer, returned.attribute: text} if returned and text is not None else answer

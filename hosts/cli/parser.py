@@ -21,7 +21,6 @@ from quorate.hosts.cli import (
     cert_arguments,
 )
 from quorate.hosts.cli import commands as declared
-from quorate.hosts.cli.lazy_parser import LazySubparsers
 from quorate.hosts.settings.value_checks import checked_path
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
@@ -100,16 +99,18 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
     )
     parser.add_argument("--version", action="store_true", help="print the version and exit")
     made = parser.add_subparsers(dest="command", metavar="COMMAND")
-    commands = LazySubparsers(only, made)
-    _host(commands)
-    for name in table.COMMANDS:
-        if only in (None, name):
-            declared.add(made, _ask, name, verb)
-    _chat(commands)
-    backup_arguments.add(commands, _common())
-    cert_arguments.add(commands, _common())
-    _check(commands)
-    _demo(commands)
+    # Building every command takes longer than most commands run.
+    for names, add in (
+        (["host"], _host),
+        *(([one], partial(declared.add, ask=_ask, name=one, verb=verb)) for one in table.COMMANDS),
+        (["chat"], _chat),
+        (["restore", "recover"], partial(backup_arguments.add, common=_common())),
+        (["certs"], partial(cert_arguments.add, common=_common())),
+        (["check"], _check),
+        (["demo"], _demo),
+    ):
+        if only is None or only in names:
+            add(made)
     return parser if made.choices or only == "--version" else build()
 
 
