@@ -12,6 +12,8 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from quorate.core.tasks import cancel_and_wait
+
 RETRY_AFTER_S = 0.1
 """The delay before retrying a failed call, so that a thousand callers do not spin."""
 FAILURES_SHOWN_MAX = 3
@@ -68,9 +70,7 @@ class AgentProber:
 
     async def stop(self) -> dict[str, Any]:
         """End all tasks; returns what was seen."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(self._tasks)
         return self.seen()
 
     def seen(self) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from typing import Any
 
 from quorate.chaos.process import json_lines
 from quorate.core.errors import QuorateError
+from quorate.core.tasks import cancel_and_wait
 
 Command = dict[str, Any]
 Handler = Callable[[Command], Awaitable[Any]]
@@ -76,9 +77,7 @@ async def serve(
             task.add_done_callback(running.discard)
         return {}
     finally:
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await cancel_and_wait(running)
 
 
 async def _answer(

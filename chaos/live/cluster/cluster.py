@@ -108,7 +108,7 @@ class LabCluster:
             if self.learners:
                 await self._add_learners()
         except BaseException:
-            await self._end()
+            await run_to_completion(self._end())
             raise
         return self
 
@@ -119,18 +119,9 @@ class LabCluster:
         return kind(self.addresses)
 
     async def __aexit__(self, *_: object) -> None:
-        await self._end()
+        await run_to_completion(self._end())
 
     async def _end(self) -> None:
-        """Stop all processes. A cancellation takes effect only afterwards."""
-        work = asyncio.ensure_future(self._end_all())
-        try:
-            await shield(work)
-        except asyncio.CancelledError:
-            await asyncio.wait([work])
-            raise
-
-    async def _end_all(self) -> None:
         processes = list(self._processes.values())
         await asyncio.gather(*(one.stop() for one in processes), return_exceptions=True)
         with suppress(LabError):
@@ -397,6 +388,17 @@ class LabCluster:
         for outcome in ended:
             if isinstance(outcome, BaseException):
                 raise outcome
+
+
+async def run_to_completion(work: Any) -> Any:
+    """Finish `work` even if cancelled, and then propagate the cancellation."""
+    task = asyncio.ensure_future(work)
+    try:
+        return await shield(task)
+    except asyncio.CancelledError:
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([task])
+        raise
 
 
 def _tail(log: Path) -> str:

@@ -24,6 +24,7 @@ from quorate.hosts.runtime.dependencies import HostDependencies
 
 Order = Mapping[str, Any]
 Answer = dict[str, Any]
+UNPREPARED: Final = "this host was not prepared: call host_faults.prepare(host) before it starts"
 GROUP_S: Final = 10.0
 AGENTS_MOVED_MAX: Final = 8
 KEEP_ENTRIES: Final = 16
@@ -70,18 +71,14 @@ def prepare(host: Host) -> None:
 def _disk(host: Host) -> FaultyDisk:
     faults = host.dependencies.faults
     if not isinstance(faults, FaultyDisk):
-        raise UsageError(
-            "this host was not prepared: call host_faults.prepare(host) before it starts"
-        )
+        raise UsageError(UNPREPARED)
     return faults
 
 
 def _clock(host: Host) -> JumpingClock:
     clock = host.dependencies.clock
     if not isinstance(clock, JumpingClock):
-        raise UsageError(
-            "this host was not prepared: call host_faults.prepare(host) before it starts"
-        )
+        raise UsageError(UNPREPARED)
     return clock
 
 

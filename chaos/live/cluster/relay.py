@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 
 from quorate.chaos.live.cluster.links import Condition, Links, Pair
+from quorate.core.tasks import cancel_and_wait
 
 READ_BYTES = 64 * 1024
 DELAYED_CHUNKS_MAX = 1024
@@ -54,9 +55,7 @@ class Relay:
         """Close all connections."""
         if self._server is not None:
             self._server.close()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(self._tasks)
 
     async def _on_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -33,6 +33,7 @@ from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import Event
 from quorate.consistency.check.jsonl import dump
 from quorate.core.errors import QuorateError
+from quorate.core.tasks import cancel_and_wait
 from quorate.hosts.cli.loop import run as run_loop
 from quorate.hosts.host import Host
 
@@ -199,9 +200,7 @@ class LabWorker:
         if not self._clients:
             return 0
         _, running = await asyncio.wait(list(self._clients), timeout=within_s)
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await cancel_and_wait(running)
         return len(running)
 
 

@@ -18,6 +18,7 @@ from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Pair
 from quorate.chaos.process.errors import LabError
 
+BETWEEN_ROUNDS_S = 0.3
 ORDER_S = 12.0
 LEADER_S = 5.0
 Counters = Mapping[str, Mapping[str, Any]]
@@ -165,18 +166,13 @@ class ActiveFault(Fault):
     async def act(self, scene: FaultContext) -> None:
         """Perform one round, and count successes in `acts`. It repeats even after a `LabError`."""
 
-    @property
-    def pause_s(self) -> float:
-        """The delay between two rounds, in seconds."""
-        return 0.3
-
     async def _act(self, scene: FaultContext) -> None:
         while True:
             try:
                 await self.act(scene)
             except LabError as error:
                 self._last_error = str(error)
-            await scene.sleep(self.pause_s)
+            await scene.sleep(BETWEEN_ROUNDS_S)
 
     async def stop_acting(self) -> None:
         """Stop the rounds, and raise any unexpected exception from them."""

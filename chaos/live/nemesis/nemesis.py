@@ -13,17 +13,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 from typing import Any
 
-from quorate.chaos.live.cluster.cluster import LabCluster
+from quorate.chaos.live.cluster.cluster import LabCluster, run_to_completion
 from quorate.chaos.live.faults.catalogue import fault_of
 from quorate.chaos.live.faults.fault import Fault, FaultContext, FaultEffect
 from quorate.chaos.live.nemesis.schedule import FaultTiming, Plan, check_plan
 from quorate.chaos.process.errors import LabError
-from quorate.core.tasks import shield
 
 OnFault = Callable[[dict[str, Any]], object]
 LEAST_HOLD_S = 2.5
@@ -69,7 +67,7 @@ class Nemesis:
         try:
             await self._turns(seconds)
         finally:
-            await _to_the_end(self.cluster.heal())
+            await run_to_completion(self.cluster.heal())
 
     async def _turns(self, seconds: float) -> None:
         until = self.now() + seconds
@@ -108,7 +106,7 @@ class Nemesis:
         finally:
             for one in begun:
                 if one.whole:
-                    one.shown = await _to_the_end(self._shown(one.fault))
+                    one.shown = await run_to_completion(self._shown(one.fault))
             for one in reversed(begun):
                 await self._over(one)
             self.current = ()
@@ -116,7 +114,7 @@ class Nemesis:
 
     async def _over(self, one: _StartedFault) -> None:
         """End a fault, even if its `begin` did not complete, and report the outcome."""
-        why = await _to_the_end(self._ended(one.fault))
+        why = await run_to_completion(self._ended(one.fault))
         now = self.now()
         if one.whole:
             shown, held_s = one.shown, round(now - one.at, 3)
@@ -146,14 +144,3 @@ class Nemesis:
     ) -> None:
         event = {"k": "fault", "name": fault.name, "phase": phase, "t": at, **affected, **more}
         self.on_fault(event)
-
-
-async def _to_the_end(work: Any) -> Any:
-    """Finish `work` even if cancelled, and then propagate the cancellation."""
-    task = asyncio.ensure_future(work)
-    try:
-        return await shield(task)
-    except asyncio.CancelledError:
-        with suppress(asyncio.CancelledError):
-            await asyncio.wait([task])
-        raise

@@ -33,6 +33,7 @@ from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.tasks import cancel_and_wait
 from quorate.hosts.settings.config import make_settings
 
 READY_S = 120.0
@@ -298,10 +299,7 @@ class Run:
 
     async def _end_tasks(self) -> None:
         self._loading = False
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(self._tasks)
 
     async def _report_progress(self) -> None:
         while True:

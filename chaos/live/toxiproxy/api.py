@@ -16,7 +16,7 @@ Version 2.12.0 has these limitations:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
@@ -62,13 +62,7 @@ class Toxic:
         return self.name or f"{self.type}_{self.stream}"
 
     def body(self) -> dict[str, Any]:
-        return {
-            "name": self.key,
-            "type": self.type,
-            "stream": self.stream,
-            "toxicity": self.toxicity,
-            "attributes": dict(self.attributes),
-        }
+        return asdict(self) | {"name": self.key}
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,12 +76,7 @@ class Proxy:
     toxics: tuple[Toxic, ...] = ()
 
     def body(self) -> dict[str, Any]:
-        return {
-            "name": self.name,
-            "listen": self.listen,
-            "upstream": self.upstream,
-            "enabled": self.enabled,
-        }
+        return {name: value for name, value in asdict(self).items() if name != "toxics"}
 
 
 class ToxiproxyApi:
@@ -126,11 +115,9 @@ class ToxiproxyApi:
         """Create a proxy without its toxics, and return it with its actual port."""
         return _proxy(await self._call("POST", "/proxies", proxy.body()))
 
-    async def populate(self, proxies: Sequence[Proxy]) -> tuple[Proxy, ...]:
+    async def populate(self, proxies: Sequence[Proxy]) -> None:
         """Create or replace several proxies, without toxics. Other proxies are unaffected."""
-        bodies = [proxy.body() for proxy in proxies]
-        answer = await self._call("POST", "/populate", bodies)
-        return tuple(_proxy(body) for body in answer["proxies"])
+        await self._call("POST", "/populate", [proxy.body() for proxy in proxies])
 
     async def update_proxy(self, name: str, *, enabled: bool) -> Proxy:
         """Enable or disable a proxy. Disabling closes its connections and refuses new ones."""

@@ -25,7 +25,6 @@ from quorate.chaos.live.toxiproxy.find import (
     VERSION,
     ToxiproxyMissing,
     cache_folder,
-    find_server,
     instructions,
 )
 
@@ -59,11 +58,6 @@ async def install_server(*, echo: Echo = quiet) -> Path:
         raise ToxiproxyMissing(instructions(str(error))) from error
     echo(f"installed {target}")
     return target
-
-
-async def require_server() -> Path:
-    """Return the installed server, building it if necessary. Raises `ToxiproxyMissing`."""
-    return find_server() or await install_server()
 
 
 def go_install(go: str) -> list[str]:

@@ -17,8 +17,8 @@ from typing import Self
 
 from quorate.chaos.live.toxiproxy.api import Proxy, ToxiproxyApi, ToxiproxyError, ToxiproxyHung
 from quorate.chaos.live.toxiproxy.find import BINARY, NAMED, OLDEST, find_server, too_old
-from quorate.chaos.live.toxiproxy.install import require_server
-from quorate.chaos.process.child import die_with_parent
+from quorate.chaos.live.toxiproxy.install import install_server
+from quorate.chaos.process.child import Child
 from quorate.core.wire.port_allocator import free_ports
 
 START_S = 60.0
@@ -41,7 +41,7 @@ class ToxiproxyServer:
         self.revivals = 0
         self._binary = binary
         self._log = log
-        self._process: asyncio.subprocess.Process | None = None
+        self._process: Child | None = None
         self._api: ToxiproxyApi | None = None
         self.wanted: dict[str, Proxy] = {}
         self._reviving = asyncio.Lock()
@@ -55,7 +55,7 @@ class ToxiproxyServer:
 
     @property
     def alive(self) -> bool:
-        return self._process is not None and self._process.returncode is None
+        return self._process is not None and self._process.alive
 
     @property
     def pid(self) -> int | None:
@@ -68,10 +68,10 @@ class ToxiproxyServer:
         """
         if self.alive:
             return
+        self._binary = self._binary or find_server()
         if self._binary is None:
-            if find_server() is None:
-                logging.getLogger("quorate.chaos").warning(BUILDING)
-            self._binary = await require_server()
+            logging.getLogger("quorate.chaos").warning(BUILDING)
+            self._binary = await install_server()
         for attempt in range(STARTS_MAX):
             try:
                 await self._launch()
@@ -88,15 +88,8 @@ class ToxiproxyServer:
         [port] = free_ports(1)
         self.address = f"127.0.0.1:{port}"
         command = [str(self._binary), "-host", "127.0.0.1", "-port", str(port), "-proxy-metrics"]
-        with (self._log or Path(os.devnull)).open("ab") as log:
-            self._process = await asyncio.create_subprocess_exec(
-                *command,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=log,
-                stderr=asyncio.subprocess.STDOUT,
-                start_new_session=True,
-                preexec_fn=die_with_parent,
-            )
+        log = self._log or Path(os.devnull)
+        self._process = await Child.spawn(BINARY, command, log=log, protocol=False)
         self._api = ToxiproxyApi(self.address)
         try:
             async with asyncio.timeout(START_S):
@@ -108,7 +101,7 @@ class ToxiproxyServer:
     async def _answered(self) -> None:
         while True:
             if not self.alive:
-                code = None if self._process is None else self._process.returncode
+                code = None if self._process is None else await self._process.wait()
                 if code == UNKNOWN_OPTION:
                     raise too_old(self._binary, "does not support the required options")
                 raise ToxiproxyError(
@@ -156,19 +149,8 @@ class ToxiproxyServer:
         api, self._api = self._api, None
         if api is not None:
             await api.close()
-        process = self._process
-        if process is None:
-            return
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                process.terminate()
-            try:
-                async with asyncio.timeout(END_S):
-                    await process.wait()
-            except TimeoutError:
-                with suppress(ProcessLookupError):
-                    process.kill()
-                await process.wait()
+        if self._process is not None:
+            await self._process.terminate(END_S)
         self._process = None
 
     async def __aenter__(self) -> Self:
