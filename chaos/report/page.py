@@ -27,6 +27,18 @@ def _asset(name: str) -> Markup:
     return raw(Path(__file__).with_name(name).read_text(encoding="utf-8"))
 
 
+def head(title: str, policy: str) -> Markup:
+    """Render the head of a page with the report's style and a content security policy."""
+    return tag(
+        "head",
+        tag("meta", charset="utf-8"),
+        tag("meta", name="viewport", content="width=device-width, initial-scale=1"),
+        tag("meta", http_equiv="Content-Security-Policy", content=policy),
+        tag("title", title),
+        tag("style", _asset("style.css")),
+    )
+
+
 def page(record: RunData, *, scheme: Scheme = "", paper: bool = False) -> str:
     """Render the report. With `paper`, show only the verdict and charts, for an image."""
     word = tables.word_of(record.run)
@@ -37,17 +49,9 @@ def page(record: RunData, *, scheme: Scheme = "", paper: bool = False) -> str:
         tag("div", id="tip", role="status"),
         tag("script", _asset("page.js")),
     )
-    head = tag(
-        "head",
-        tag("meta", charset="utf-8"),
-        tag("meta", name="viewport", content="width=device-width, initial-scale=1"),
-        tag("meta", http_equiv="Content-Security-Policy", content=raw(POLICY)),
-        tag("title", f"{word}: {tables.title_of(record)} ({record.name})"),
-        tag("style", _asset("style.css")),
-    )
     html = tag(
         "html",
-        head,
+        head(f"{word}: {tables.title_of(record)} ({record.name})", raw(POLICY)),
         body,
         lang="en",
         data_scheme=scheme or None,

@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from quorate.chaos.report.page import Scheme, page
+from quorate.chaos.report.page import page
 from quorate.chaos.report.run_data import read_folder
 from quorate.core.errors import ConfigError, Unavailable
 from quorate.hosts.settings.value_checks import checked_path
@@ -39,15 +39,8 @@ def find_browser() -> str | None:
     return next((found for name in BROWSERS if (found := shutil.which(name))), None)
 
 
-def write_png(
-    folder: Path,
-    *,
-    scheme: Scheme = "light",
-    paper: bool = True,
-    width_px: int = WIDTH_PIXELS,
-    target: Path | None = None,
-) -> Path:
-    """Write `report.png` into the run folder. With `paper`, omit the tables.
+def write_png(folder: Path, *, target: Path | None = None) -> Path:
+    """Write `report.png` into the run folder, without the tables.
 
     Raises `ConfigError` if no browser is found, and `Unavailable` if it fails or hangs.
     """
@@ -57,12 +50,12 @@ def write_png(
             "Chromium is needed to render an image: install it (Debian: apt-get install "
             f"chromium), or set ${VARIABLE}; {folder}/report.html works without it"
         )
-    text = page(read_folder(folder), scheme=scheme, paper=paper)
+    text = page(read_folder(folder), scheme="light", paper=True)
     where = (target or folder / PNG).resolve()
     with tempfile.TemporaryDirectory(prefix="quorate-png-") as place:
         source = Path(place) / "page.html"
         source.write_text(text, encoding="utf-8", errors="replace")
-        photograph(browser, source, where, width_px=width_px)
+        photograph(browser, source, where)
     return where
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 from quorate.chaos.report import tables, units
 from quorate.chaos.report.markup import Markup, join, raw, tag
+from quorate.chaos.report.page import head
 from quorate.chaos.report.parts import chip, table
 
 POLICY = (
@@ -115,22 +114,10 @@ def follower(latest: str) -> str:
     return _page("latest", [frame])
 
 
-@cache
-def _style() -> Markup:
-    return raw(Path(__file__).with_name("style.css").read_text(encoding="utf-8"))
-
-
 def _page(title: str, body: Sequence[Markup]) -> str:
     html = tag(
         "html",
-        tag(
-            "head",
-            tag("meta", charset="utf-8"),
-            tag("meta", name="viewport", content="width=device-width, initial-scale=1"),
-            tag("meta", http_equiv="Content-Security-Policy", content=POLICY),
-            tag("title", f"quorate chaos: {title}"),
-            tag("style", _style()),
-        ),
+        head(f"quorate chaos: {title}", POLICY),
         tag("body", tag("main", join(body)), tag("script", WATCH)),
         lang="en",
     )
