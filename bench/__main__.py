@@ -11,6 +11,7 @@ import argparse
 import json
 import shlex
 import sys
+from dataclasses import asdict
 from pathlib import Path
 
 from quorate.bench import duration_estimate, plots, results_file, tradeoffs
@@ -100,7 +101,7 @@ def main(arguments: list[str] | None = None) -> int:
 def _peers(*, as_json: bool) -> int:
     found = peer_list.peers()
     if as_json:
-        print(json.dumps(peer_list.as_json(found), indent=1))
+        print(json.dumps([asdict(peer) for peer in found], indent=1))
     else:
         print("\n".join([peer_list.heading(), *peer_list.lines(found)]))
     return 0

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import platform
+import shutil
 import socket
 import sysconfig
 import time
@@ -91,9 +92,7 @@ def lmdb_alone(folder: Path, seconds: float = PROBE_S) -> dict[str, Any]:
             transaction.put(b"%06d" % n, value)
         times.append(time.perf_counter_ns() - began)
     environment.close()
-    for file in path.iterdir():
-        file.unlink()
-    path.rmdir()
+    shutil.rmtree(path)
     return {**_percentiles(times, "commit"), "commits_per_s": len(times) / (sum(times) / 1e9)}
 
 

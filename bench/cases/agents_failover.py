@@ -27,24 +27,18 @@ ASK_TIMEOUT_S = 1.0
 
 async def ask(context: Context) -> None:
     """Kills, then drains."""
-    kills: list[dict[str, Any]] = []
-    drains: list[dict[str, Any]] = []
+    rows: dict[str, dict[str, Any]] = {"kills": {}, "drains": {}}
     for kind in context.systems_for("ask"):
         async with context.unless_lost(kind), context.running(kind) as system:
-            rounds: list[dict[str, Any]] = []
-            for number in range(context.plan.agent_kills):
-                rounds.append(await _kill(context, system, number))
-                kills = [row for row in kills if row["system"] != system.name]
-                kills.append(_kills(system.name, rounds))
-                context.found["agents_failover"] = {"kills": kills, "drains": drains}
-            if not kind.drains:
-                continue
-            drained: list[dict[str, Any]] = []
-            for number in range(context.plan.agent_drains):
-                drained.append(await _drain(context, system, number))
-                drains = [row for row in drains if row["system"] != system.name]
-                drains.append(_drains(system.name, drained))
-                context.found["agents_failover"] = {"kills": kills, "drains": drains}
+            for name, count, measure, summarize in (
+                ("kills", context.plan.agent_kills, _kill, _kills),
+                ("drains", context.plan.agent_drains if kind.drains else 0, _drain, _drains),
+            ):
+                rounds: list[dict[str, Any]] = []
+                for number in range(count):
+                    rounds.append(await measure(context, system, number))
+                    rows[name][system.name] = summarize(system.name, rounds)
+                    context.found["agents_failover"] = {key: [*rows[key].values()] for key in rows}
 
 
 async def _watch(

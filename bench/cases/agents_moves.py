@@ -22,14 +22,13 @@ MOVE_WITHIN_S = 20.0
 
 async def ask(context: Context) -> None:
     """Move an agent back and forth with each kind of state."""
-    found: list[dict[str, Any]] = []
     for kind in context.agent_systems:
         if not kind.moves:
             continue
         async with context.unless_lost(kind), context.running(kind) as system:
             for where in ("store", "memory"):
-                found.append(await _one(context, system, where))
-                context.found["agents_moves"] = list(found)
+                row = await _one(context, system, where)
+                context.found.setdefault("agents_moves", []).append(row)
 
 
 async def _one(context: Context, system: AgentSystem, where: str) -> dict[str, Any]:

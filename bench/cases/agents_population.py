@@ -24,11 +24,10 @@ KEPT_S = 2.0
 
 async def ask(context: Context) -> None:
     """Once for every system."""
-    found: list[dict[str, Any]] = []
     for kind in context.systems_for("ask"):
         async with context.unless_lost(kind), context.running(kind) as system:
-            found.append(await _one(context, system))
-            context.found["agents_names"] = list(found)
+            row = await _one(context, system)
+            context.found.setdefault("agents_names", []).append(row)
 
 
 async def _one(context: Context, system: AgentSystem) -> dict[str, Any]:

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 from quorate.core.tasks import cancel_and_wait
@@ -55,7 +57,7 @@ class AgentProber:
         self._hurry = asyncio.Event()
         self._waiting: set[str] = set()
         self._all_back = asyncio.Event()
-        self._strings: dict[str, int] = {}
+        self._errors: Counter[str] = Counter()
 
     async def start(self, within_s: float) -> None:
         """Call each agent once, then keep calling in the background. Raises `TimeoutError`."""
@@ -76,15 +78,12 @@ class AgentProber:
     def seen(self) -> dict[str, Any]:
         """Sums over all agents."""
         rows = self.agents.values()
-        hosts: dict[str, int] = {}
-        for row in rows:
-            hosts[row.host] = hosts.get(row.host, 0) + 1
         return {
             "answers": sum(row.answers for row in rows),
             "failures": sum(row.failures for row in rows),
             "lost": sum(row.lost for row in rows),
-            "hosts": hosts,
-            "errors": sorted(self._strings.items(), key=lambda one: -one[1])[:FAILURES_SHOWN_MAX],
+            "hosts": Counter(row.host for row in rows),
+            "errors": self._errors.most_common(FAILURES_SHOWN_MAX),
         }
 
     async def elsewhere(self, left: str, within_s: float) -> dict[str, Any]:
@@ -94,11 +93,8 @@ class AgentProber:
         self._all_back.clear()
         if self._waiting:
             self._hurry.set()
-            try:
-                async with asyncio.timeout(within_s):
-                    await self._all_back.wait()
-            except TimeoutError:
-                pass
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._all_back.wait(), within_s)
         self._hurry.clear()
         self._left = ""
         missing, self._waiting = len(self._waiting), set()
@@ -119,7 +115,7 @@ class AgentProber:
             except Exception as error:
                 row.failures += 1
                 text = f"{type(error).__name__}: {error}".replace(name, "...")[:TEXT_CHARS_MAX]
-                self._strings[text] = self._strings.get(text, 0) + 1
+                self._errors[text] += 1
                 await asyncio.sleep(RETRY_AFTER_S)
                 continue
             self._note(name, answer)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from functools import reduce
 from typing import Any
 
 SUB_BITS = 7
@@ -89,7 +90,4 @@ class Histogram:
 
 def merged(parts: Iterable[Histogram]) -> Histogram:
     """Merge all the histograms into one."""
-    whole = Histogram()
-    for part in parts:
-        whole = whole.merge(part)
-    return whole
+    return reduce(Histogram.merge, parts, Histogram())

@@ -34,15 +34,14 @@ async def bursts(
     ops = errors = 0
     error_text = ""
     slices = [arguments[n : n + BURST_CALLS] for n in range(0, len(arguments), BURST_CALLS)]
-    counted_from = begin
     while True:
         for burst in slices:
             started = clock_ns()
             if started >= end:
-                window_s = (started - counted_from) / 1e9
+                window_s = (started - begin) / 1e9
                 return Load(ops, errors, window_s, Histogram.of(samples), error_text)
             if started < begin:
-                ops, counted_from = 0, begin
+                ops = 0
                 samples = array("q")
             try:
                 await call(burst[0])

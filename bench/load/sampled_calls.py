@@ -63,29 +63,23 @@ def together(trials: Iterable[Trial]) -> Trial:
     )
 
 
-async def trial(
-    call: Callable[[int], Awaitable[object]],
-    *,
-    per_s: float,
-    seconds: float,
-    clock_ns: Callable[[], int] = time.monotonic_ns,
-) -> Trial:
+async def trial(call: Callable[[int], Awaitable[object]], *, per_s: float, seconds: float) -> Trial:
     """Start `per_s` independent calls per second for `seconds`, and wait for all of them."""
-    first = clock_ns()
+    first = time.monotonic_ns()
     ends: list[tuple[str, int]] = []
 
     async def one(number: int, due_ns: int) -> None:
-        since, kind = min(due_ns, clock_ns()), ""
+        since, kind = min(due_ns, time.monotonic_ns()), ""
         try:
             await call(number)
         except Exception as error:
             kind = type(error).__name__
-        ends.append((kind, clock_ns() - since))
+        ends.append((kind, time.monotonic_ns() - since))
 
     async with asyncio.TaskGroup() as tasks:
         for number in range(max(1, round(per_s * seconds))):
             due_ns = first + round(number / per_s * 1e9)
-            if (early_ns := due_ns - clock_ns()) > 0:
+            if (early_ns := due_ns - time.monotonic_ns()) > 0:
                 await asyncio.sleep(early_ns / 1e9)
             tasks.create_task(one(number, due_ns))
     return Trial.of(ends)

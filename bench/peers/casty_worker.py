@@ -17,6 +17,7 @@ import sys
 from datetime import timedelta
 from typing import Any
 
+import uvloop
 from casty import ActorSystem, Cluster
 from casty.stores import SQL
 
@@ -114,10 +115,4 @@ async def main(settings: dict[str, Any]) -> None:
 
 
 if __name__ == "__main__":
-    try:
-        import uvloop
-
-        run: Any = uvloop.run
-    except ImportError:
-        run = asyncio.run
-    run(main(json.loads(sys.argv[1])))
+    uvloop.run(main(json.loads(sys.argv[1])))

@@ -83,9 +83,5 @@ async def post(command: Command) -> Any:
         return json.loads(await ask(http, command["url"], request))
 
 
-def main() -> None:
-    run_loop(serve({"load": load, "post": post}))
-
-
 if __name__ == "__main__":
-    main()
+    run_loop(serve({"load": load, "post": post}))

@@ -26,6 +26,8 @@ from quorate.chaos.process.worker import Command, serve
 
 MAP_BYTES = 256 * 1024 * 1024
 READS_PER_SAMPLE = 64
+Step = Callable[[int], int]
+"""Performs operations from the given number on, and returns how many."""
 
 
 class LmdbBaseline:
@@ -51,47 +53,38 @@ class LmdbBaseline:
         ops, window_s = self._run(step, command["seconds"], samples)
         return Load(ops, 0, window_s, Histogram.of(samples))
 
-    def _step(self, op: str, keys: list[bytes], value: bytes, per_commit: int) -> Callable[[], int]:
+    def _step(self, op: str, keys: list[bytes], value: bytes, per_commit: int) -> Step:
         env, count = self.env, len(keys)
-        at = 0
 
-        def get() -> int:
-            nonlocal at
+        def get(at: int) -> int:
             for n in range(at, at + READS_PER_SAMPLE):
                 with env.begin() as transaction:
                     transaction.get(keys[n % count])
-            at += READS_PER_SAMPLE
             return READS_PER_SAMPLE
 
-        def put() -> int:
-            nonlocal at
+        def put(at: int) -> int:
             with env.begin(write=True) as transaction:
                 for n in range(at, at + per_commit):
                     transaction.put(keys[n % count], value)
-            at += per_commit
             return per_commit
 
-        def increment() -> int:
-            nonlocal at
+        def increment(at: int) -> int:
             with env.begin(write=True) as transaction:
                 for n in range(at, at + per_commit):
                     key = keys[n % count]
                     old = int.from_bytes(transaction.get(key) or b"")
                     transaction.put(key, (old + 1).to_bytes(8))
-            at += per_commit
             return per_commit
 
         return {"get": get, "put": put, "increment": increment}[op]
 
-    def _run(
-        self, step: Callable[[], int], seconds: float, samples: array[int]
-    ) -> tuple[int, float]:
+    def _run(self, step: Step, seconds: float, samples: array[int]) -> tuple[int, float]:
         began = now = time.perf_counter_ns()
         until = began + int(seconds * 1e9)
         ops = 0
         while now < until:
             started = now
-            done = step()
+            done = step(ops)
             now = time.perf_counter_ns()
             ops += done
             samples.append((now - started) // (done if done == READS_PER_SAMPLE else 1))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import platform
 import shutil
 import subprocess
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from quorate.bench import machine_info
@@ -61,11 +61,6 @@ def lines(found: list[PeerStatus]) -> list[str]:
         if one.how:
             rows.append(f"{'':<{width}}  {one.how}")
     return rows
-
-
-def as_json(found: list[PeerStatus]) -> list[dict[str, Any]]:
-    """Plain values: name, state, version, how."""
-    return [asdict(one) for one in found]
 
 
 def _checked(name: str, kind: Any) -> PeerStatus:

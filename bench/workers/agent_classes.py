@@ -128,11 +128,5 @@ class Stepper(Echo):
 
 
 CLASSES = (Echo, Stepper, Sleeper, Counter, Heavy)
-BY_PREFIX: dict[str, type[quorate.Agent]] = {
-    "echo": Echo,
-    "stepper": Stepper,
-    "sleeper": Sleeper,
-    "counter": Counter,
-    "heavy": Heavy,
-}
+BY_PREFIX: dict[str, type[quorate.Agent]] = {cls.__name__.lower(): cls for cls in CLASSES}
 """Maps the part of an agent name before its first slash or dash to the class."""

@@ -140,7 +140,7 @@ async def _look_ups(
     """Run synchronous lookups in batches, and time the first lookup of each batch."""
     clock = time.perf_counter_ns
     begin = clock() + int(warmup_s * 1e9)
-    end, counted_from = begin + int(seconds * 1e9), begin
+    end = begin + int(seconds * 1e9)
     slices = [names[n : n + TIMED_SHARE] for n in range(0, len(names), TIMED_SHARE)]
     samples: list[int] = []
     ops = 0
@@ -148,9 +148,9 @@ async def _look_ups(
         for part in slices:
             started = clock()
             if started >= end:
-                return Load(ops, 0, (started - counted_from) / 1e9, Histogram.of(samples))
+                return Load(ops, 0, (started - begin) / 1e9, Histogram.of(samples))
             if started < begin:
-                ops, counted_from = 0, begin
+                ops = 0
                 samples.clear()
             once(part[0])
             samples.append(clock() - started)
