@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.live.cluster.client import here
+from quorate.chaos.workloads.agent_ledger import move
 from quorate.chaos.workloads.counter_checker import check_turns
 from quorate.chaos.workloads.fencing_checker import check_fencing
 from quorate.chaos.workloads.outcome_checker import failed_but_applied
@@ -90,10 +91,7 @@ class AgentsWorkload(Workload):
             async with client.op("act", name) as op:
                 op.ok(await proxy.act())
         elif rng < 0.98:
-            to = client.rng.choice(client.peers)
-            async with client.op("move", name, to) as op:
-                place = await client.host.agents.move(name, to, timeout=CALL_S)
-                op.ok([place.host, place.epoch])
+            await move(client, name)
         else:
             await self._family(client)
 

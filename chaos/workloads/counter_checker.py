@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from quorate.chaos.workloads.fencing_checker import with_highest_grant
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -42,17 +43,10 @@ def _twice(done: Sequence[Operation]) -> list[Anomaly]:
     return found
 
 
-def _order(done: Sequence[Operation]) -> list[Anomaly]:
-    by_end = sorted(done, key=lambda op: op.ended)
-    highest: Operation | None = None
+def _order(done: list[Operation]) -> list[Anomaly]:
     found: list[Anomaly] = []
-    at = 0
-    for op in done:
-        while at < len(by_end) and by_end[at].ended < op.invoked:
-            if highest is None or by_end[at].result > highest.result:
-                highest = by_end[at]
-            at += 1
-        if highest is not None and op.result < highest.result:
+    for op, highest in with_highest_grant(done, done):
+        if op.result < highest.result:
             text = f"{op.key!r}: {op.where} answers {op.result} after {highest.result} was answered"
             found.append(Anomaly("stale-turn", text, (highest, op)))
     return found

@@ -32,19 +32,15 @@ class MixedWorkload(Workload):
     async def invoke(self, client: Client) -> None:
         store, key = client.host.store(STORE), f"m/{client.rng.randrange(KEYS)}"
         strong, read = client.rng.random() < 0.5, client.rng.random() < 0.5
-        if read and strong:
-            async with client.op("read", key, level="linearizable") as op:
-                op.ok(await store.get(key, level="linearizable", timeout=CALL_S))
-        elif read:
-            async with client.op("read", key, level="local") as op:
-                op.ok(await store.get(key, level="local", timeout=CALL_S))
+        if read:
+            level = "linearizable" if strong else "local"
+            async with client.op("read", key, level=level) as op:
+                op.ok(await store.get(key, level=level, timeout=CALL_S))
         else:
-            value, level = client.unique(), "strong" if strong else "eventual"
+            value = client.unique()
+            level = "strong" if strong else "eventual"
             async with client.op("write", key, value, level=level) as op:
-                if strong:
-                    await store.put(key, value, consistency="strong", timeout=CALL_S)
-                else:
-                    await store.put(key, value, consistency="eventual", timeout=CALL_S)
+                await store.put(key, value, consistency=level, timeout=CALL_S)
                 op.ok()
 
     async def final_reads(self, client: Client) -> None:

@@ -7,6 +7,7 @@ must be handled in order.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload
@@ -72,7 +73,7 @@ class QueueWorkload(Workload):
         for _ in range(BURST):
             number = client.number()
             started: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            send = _sender(proxy, client.id, number)
+            send = partial(proxy.ask.push, client.id, number)
             burst.append(asyncio.ensure_future(one(number, send, client.alone("push"))))
             await asyncio.wait([started, burst[-1]], return_when=asyncio.FIRST_COMPLETED)
         await asyncio.gather(*burst)
@@ -92,10 +93,6 @@ class QueueWorkload(Workload):
 
     def check(self, history: History) -> Verdict:
         return check_queues(history)
-
-
-def _sender(proxy: Any, sender: str, number: int) -> Any:
-    return lambda: proxy.ask.push(sender, number)
 
 
 def check_queues(history: History) -> Verdict:
