@@ -136,12 +136,12 @@ class StoreCommands(HostCommands):
 
     async def positions(self, command: Command) -> dict[str, int]:
         """Return the last durable sequence number of each actor on this host."""
-        replica = self.host.stores.replica
+        replica = self.host.runtime.stores.replica
         return {str(actor): seq for actor, seq in replica.applied.items()}
 
     async def wait_covers(self, command: Command) -> dict[str, int]:
         """Wait until everything in `vector` is durable here, and return the monotonic time."""
-        replica, loop = self.host.stores.replica, asyncio.get_running_loop()
+        replica, loop = self.host.runtime.stores.replica, asyncio.get_running_loop()
         vector = {int(actor): seq for actor, seq in command["vector"].items()}
         until = loop.time() + command["within_s"]
         while not replica.covers(vector):
@@ -152,7 +152,7 @@ class StoreCommands(HostCommands):
 
     async def flush(self, command: Command) -> dict[str, Any]:
         """Flush all deferred writes to disk now, so that the next load does not pay for them."""
-        replica = self.host.stores.replica
+        replica = self.host.runtime.stores.replica
         replica.settle()
         flushed: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         replica.flush(flushed.set_result)
@@ -161,7 +161,7 @@ class StoreCommands(HostCommands):
 
     async def content(self, command: Command) -> str:
         """A digest of every key and state of the store `bench`, as the Merkle tree has it."""
-        replica = self.host.stores.replica
+        replica = self.host.runtime.stores.replica
         replica.settle()
         return f"{replica.tree(STORE).root():x}"
 
@@ -175,7 +175,7 @@ class StoreCommands(HostCommands):
 
     async def lag_watch(self, command: Command) -> None:
         """Start recording the lag of each probe from another host."""
-        own, replica = f"{self.host.id}/", self.host.stores.replica
+        own, replica = f"{self.host.id}/", self.host.runtime.stores.replica
         self._lags = lags = array("q")
         clock, begin = time.monotonic_ns, time.monotonic_ns() + int(command["warmup_s"] * 1e9)
 
@@ -220,7 +220,7 @@ class StoreCommands(HostCommands):
 
         The `count` keys start at `first` and are `step` apart.
         """
-        replica, loop = self.host.stores.replica, asyncio.get_running_loop()
+        replica, loop = self.host.runtime.stores.replica, asyncio.get_running_loop()
         actor, step, generation = command["actor"], command["step"], command["generation"]
         value = codec.encode_value(command["text"])
         numbers = range(command["first"], command["first"] + command["count"] * step, step)
@@ -245,7 +245,7 @@ class StoreCommands(HostCommands):
 
     async def repair(self, command: Command) -> dict[str, Any]:
         """Run one exchange with `peer` over the whole store, and return its report."""
-        stores, loop = self.host.stores, asyncio.get_running_loop()
+        stores, loop = self.host.runtime.stores, asyncio.get_running_loop()
         done: asyncio.Future[Any] = loop.create_future()
         began = time.monotonic_ns()
         if not stores.exchange.start(command["peer"], [STORE], range(256), done.set_result):
@@ -264,5 +264,5 @@ class StoreCommands(HostCommands):
 
     async def wire(self, command: Command) -> dict[str, int]:
         """Return the bytes exchanged with other hosts, including framing."""
-        counts: Any = self.host.mesh.statistics()
+        counts: Any = self.host.runtime.mesh.statistics()
         return {"sent": int(counts["bytes_out"]), "received": int(counts["bytes_in"])}

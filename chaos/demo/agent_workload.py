@@ -210,7 +210,7 @@ class AgentWorkload(Workload):
 
     async def locate(self, client: Client, prefix: str) -> Answer:
         """Return the host and the epoch of each agent whose name starts with `prefix`."""
-        await client.host.group.read_point("linearizable", CALL_S)
+        await client.host.runtime.group.read_point("linearizable", CALL_S)
         hosts: dict[str, str | None] = {}
         epochs: dict[str, int] = {}
         after = ""

@@ -145,9 +145,9 @@ class _Subject(WorkloadSubject):
     def _leader(self) -> str:
         hosts = [machine.host for machine in self.world.running() if machine.awake]
         terms = {
-            host.id: host.group.term
+            host.id: host.runtime.group.term
             for host in hosts
-            if host is not None and host.state == "running" and host.group.leads
+            if host is not None and host.state == "running" and host.runtime.group.leads
         }
         return max(terms, key=terms.__getitem__, default="")
 

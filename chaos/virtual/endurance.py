@@ -126,7 +126,7 @@ def endure(
             all_hosts = list(cluster.hosts.values())
             for host in all_hosts:
                 host.agents.register(Visitor)
-                host.machine._events._keep_revisions = KEPT  # pyright: ignore[reportPrivateUsage]
+                host.runtime.group.machine._events._keep_revisions = KEPT  # pyright: ignore[reportPrivateUsage]
             for host in all_hosts:
                 await host.agents.ready(10)
             began, number = loop.time(), 0

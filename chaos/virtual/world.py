@@ -114,8 +114,8 @@ class World:
         found: tuple[int, Machine | None] = (-1, None)
         for machine in self.running():
             host = machine.host
-            if host is not None and host.state == "running" and host.group.leads:
-                found = max(found, (host.group.term, machine), key=lambda one: one[0])
+            if host is not None and host.state == "running" and host.runtime.group.leads:
+                found = max(found, (host.runtime.group.term, machine), key=lambda one: one[0])
         return found[1]
 
     # --- findings ---------------------------------------------------------------------------------

@@ -97,7 +97,10 @@ async def _work_in_order(client: Client) -> None:
 
 async def _let_expire(client: Client) -> None:
     """Put a job into the client's own queue, and try to take it after its deadline."""
-    queue, now_ms = client.host.queue(f"expiring/{client.id}"), client.host.group.time.now_ms
+    queue, now_ms = (
+        client.host.queue(f"expiring/{client.id}"),
+        client.host.runtime.group.time.now_ms,
+    )
     before_ms = now_ms()
     expiring = await queue.put(None, expires=EXPIRES_S, timeout=CALL_S)
     past_ms = max(before_ms, now_ms()) + 1000 * EXPIRES_S + MARGIN_MS
@@ -127,7 +130,7 @@ async def read_stored(client: Client) -> None:
     stored, until = None, client.now() + END_WITHIN_S
     while client.now() < until:
         with suppress(QuorateError):
-            machine = await client.host.group.read_point("linearizable", CALL_S)
+            machine = await client.host.runtime.group.read_point("linearizable", CALL_S)
             books = committed_books(client, DISPATCHERS).values()
             stored = {queue: _ids(client, queue) for queue in (KEYED, ORDERED, OF_TURNS)}
             stored["committed"] = [id_ for book in books for id_ in book]
@@ -142,7 +145,7 @@ async def read_stored(client: Client) -> None:
 def _ids(client: Client, queue: str) -> list[str]:
     """Return the IDs of a queue's jobs, in the order in which they were put."""
     after, put_us = "", dict[str, int]()
-    while rows := client.host.group.machine.jobs.rows(queue, after, PAGE_ROWS):
+    while rows := client.host.runtime.group.machine.jobs.rows(queue, after, PAGE_ROWS):
         put_us.update((id_, row.at_us) for id_, row in rows)
         after = rows[-1][0]
     return sorted(put_us, key=put_us.__getitem__)

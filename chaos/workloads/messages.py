@@ -143,7 +143,7 @@ class MessagesWorkload(Workload):
         while client.now() < until:
             await client.pause(POLL_S)
             with suppress(QuorateError):
-                await client.host.group.read_point("linearizable", CALL_S)
+                await client.host.runtime.group.read_point("linearizable", CALL_S)
                 if unheard(client.host.runtime.group.machine):
                     continue
                 books = committed_books(client, self._names)

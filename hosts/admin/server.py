@@ -68,7 +68,7 @@ def application(
     )
     app.on_response_prepare.extend((name_trace, name_server))
     app[parsing.HOST] = host
-    app[FINGERPRINTS] = Fingerprints(lambda: host.group)
+    app[FINGERPRINTS] = Fingerprints(lambda: host.runtime.group)
     trace = app[TRACE] = AuditLog(logs_data=host.settings.audit_data_writes)
     client_connections = app[CLIENT_CONNECTIONS] = ClientConnections(connections_max, monotonic)
     files = {} if certificates is None else {"certificates": certificates}

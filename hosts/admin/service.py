@@ -50,7 +50,9 @@ class Admin:
         scheme, separator, rest = self.address.rpartition("://")
         name, port = parse(rest)
         while True:
-            with self._host.group.error_log.attempt("the announcement of the admin address"):
+            with self._host.runtime.group.error_log.attempt(
+                "the announcement of the admin address"
+            ):
                 known = await kv.get(host_id, timeout=ANNOUNCE_TIMEOUT_S)
                 key, address = host_id, self.address
                 if is_wildcard(name):  # Clients can probably use the same address as peers.

@@ -266,7 +266,7 @@ def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | 
 
 async def watch_keys(http: web.Request, call: Call, request: WatchKeys) -> web.StreamResponse:
     start, skip = resume_point(request.last_event_id, request.from_revision)
-    start = call.host.machine.revision + 1 if start is None else start
+    start = call.host.runtime.group.machine.revision + 1 if start is None else start
     seen = (start if skip else start - 1) if request.last_event_id else 0
     events = _key_events(call.host, request.prefix, seen, start, skip)
     return await send_events(http, events, "watching", f"{start}.{skip}")
@@ -274,10 +274,10 @@ async def watch_keys(http: web.Request, call: Call, request: WatchKeys) -> web.S
 
 async def _catch_up(host: Host, seen: int) -> None:
     """Wait for this host to reach revision `seen`. Raises `Compacted` if the group never did."""
-    while host.machine.revision < seen:
+    while host.runtime.group.machine.revision < seen:
         with suppress(Unavailable):
             await host.kv.get_record("any key", level="linearizable", timeout=CATCH_UP_S)
-            if (revision := host.machine.revision) < seen:
+            if (revision := host.runtime.group.machine.revision) < seen:
                 raise Compacted(
                     f"Last-Event-ID names revision {seen}, but the cluster is at {revision}: "
                     "it was wiped or replaced. Read the present state and watch from there"

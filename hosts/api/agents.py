@@ -669,7 +669,7 @@ async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLe
     """
     from quorate.hosts.agents.messaging.dead_letters import find_letter
 
-    group, letters, id_ = call.host.group, call.host.agents.dead_letters, request.id
+    group, letters, id_ = call.host.runtime.group, call.host.agents.dead_letters, request.id
     await group.read_point("linearizable", call.timeout)
     exists = any(letter.id == id_ for letter in letters())
     if (key := call.request_id) is not None:

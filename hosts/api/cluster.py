@@ -70,7 +70,7 @@ def admin_address_of(host: Host, host_id: str) -> str | None:
     from quorate.core import codec
     from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 
-    row = host.machine.kv_get(host_id, ADMIN_NAMESPACE)
+    row = host.runtime.group.machine.kv_get(host_id, ADMIN_NAMESPACE)
     return None if row is None else str(codec.decode_value(row.value))
 
 
@@ -173,13 +173,13 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
 
     async def links_of(other: str) -> Any:
         try:
-            return await host.group.requests.ask(other, REACHABILITY, [], timeout_s)
+            return await host.runtime.group.requests.ask(other, REACHABILITY, [], timeout_s)
         except QuorateError as error:
             return f"unknown: {error}"
 
     others = [member.id for member in host.members.list() if member.id != host.id]
     rows = await asyncio.gather(*map(links_of, others))
-    return {host.id: host.mesh.reachability(), **dict(zip(others, rows, strict=True))}
+    return {host.id: host.runtime.mesh.reachability(), **dict(zip(others, rows, strict=True))}
 
 
 @Operation(

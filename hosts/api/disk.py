@@ -64,7 +64,11 @@ async def usage(call: Call, request: Empty) -> dict[str, Any]:
     """
     call.host.check()
     sizes = await call.host.runtime.disk.measure(call.timeout / 2)
-    return {"host": call.host.id, "history_bytes_max": call.host.machine.events_bytes_max, **sizes}
+    return {
+        "host": call.host.id,
+        "history_bytes_max": call.host.runtime.group.machine.events_bytes_max,
+        **sizes,
+    }
 
 
 class CompactedFile(Struct):
@@ -138,7 +142,7 @@ async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimi
     from quorate.core.machine import commands, results
     from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE
 
-    group, value = call.host.group, codec.dumps(request.bytes)
+    group, value = call.host.runtime.group, codec.dumps(request.bytes)
     if remedy := group.versions.why_not(commands.HISTORY_SIZE_VERSION):
         raise NotCommitted(f"the limit needs a release that supports it on every member: {remedy}")
     put = commands.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE)

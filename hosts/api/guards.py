@@ -56,7 +56,9 @@ async def list_limits(call: Call, request: ListGuards) -> dict[str, Any]:
     """
     from quorate.core.group.guards import listing
 
-    found = listing.limits(call.host.machine, request.after, call.host.group.time.now_ms())
+    found = listing.limits(
+        call.host.runtime.group.machine, request.after, call.host.runtime.group.time.now_ms()
+    )
     return first_of("limits", found, request.limit)
 
 
@@ -89,7 +91,9 @@ async def list_breakers(call: Call, request: ListGuards) -> dict[str, Any]:
     """
     from quorate.core.group.guards import listing
 
-    found = listing.breakers(call.host.machine, request.after, call.host.group.time.now_ms())
+    found = listing.breakers(
+        call.host.runtime.group.machine, request.after, call.host.runtime.group.time.now_ms()
+    )
     return first_of("breakers", found, request.limit)
 
 

@@ -17,7 +17,7 @@ async def unless_finished(call: Call, thing: str, work: Callable[..., Awaitable[
     """
     if call.request_id is None:
         return await work(timeout=call.timeout)
-    group = call.host.group
+    group = call.host.runtime.group
     await group.read_point("linearizable", call.timeout)
     known: Any = group.once.known_first(thing, call.request_id)
     if known is not None:

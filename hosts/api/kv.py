@@ -330,7 +330,7 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
         rows = large_values.fitting(listed, LIST_BYTES_MAX)
         return rows, more or len(rows) < len(listed)
 
-    group = call.host.group
+    group = call.host.runtime.group
     page = await group.read(request.level, call.timeout, read_page)
     (_, more), rows = await group.large.current(page, lambda page: page[0], call.timeout, read_page)
     records = [_shown(record_of(row)) for row in rows]
@@ -369,7 +369,7 @@ async def get_many(call: Call, request: GetKeys) -> Found:
     from quorate.core.group.kv import distinct, record_of
     from quorate.core.machine.machine import Machine
 
-    group, args = call.host.group, (distinct(request.keys), "")
+    group, args = call.host.runtime.group, (distinct(request.keys), "")
     found = await group.read(request.level, call.timeout, Machine.kv_many, *args)
     _, rows = await group.large.current(
         found, large_values.all_fitting, call.timeout, Machine.kv_many, *args

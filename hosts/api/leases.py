@@ -48,7 +48,7 @@ def _lease_id(request: OneLease) -> int:
 
 async def _propose(call: Call, scope: str, command: commands.Command) -> list[Any]:
     """Propose a command and return its result. The call's request ID applies within `scope`."""
-    group = call.host.group
+    group = call.host.runtime.group
     if call.request_id is None:
         return (await group.propose(command, COMMAND_BYTES, call.timeout))[2]
     done = await group.once.propose(scope, command, COMMAND_BYTES, call.timeout, call.request_id)
@@ -75,7 +75,7 @@ async def grant(call: Call, request: Grant) -> Lease:
         raise LimitExceeded("ttl must be at most one week")
     if request.ttl < TTL_MIN_S:
         raise UsageError(f"ttl must be at least {TTL_MIN_S} seconds, not {request.ttl}")
-    command = commands.lease_grant(int(request.ttl * 1000), call.host.group.new_id())
+    command = commands.lease_grant(int(request.ttl * 1000), call.host.runtime.group.new_id())
     result = results.raise_for(await _propose(call, THING, command), "lease")
     return Lease(str(result[1]), request.ttl)
 

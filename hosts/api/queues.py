@@ -125,7 +125,7 @@ class Jobs(Page):
 def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
     from quorate.hosts.queues.job import unloaded_value
 
-    listed, group = ListedJob(*astuple(_shown(job))), call.host.group
+    listed, group = ListedJob(*astuple(_shown(job))), call.host.runtime.group
     if unloaded_value(job):
         listed.value_cut = True
     if request.times and (row := group.machine.jobs.row(request.name, job.id)):

@@ -173,7 +173,7 @@ def _claimants(
 
     def described(one: Claimant, *, holds: bool) -> dict[str, Any]:
         slots, since, name = decode_owner(one.owner)
-        lease = call.host.machine.lease(one.lease)
+        lease = call.host.runtime.group.machine.lease(one.lease)
         return {
             "name": name,
             "holds": holds,
@@ -225,7 +225,9 @@ async def list_locks(call: Call, request: ListClaims) -> dict[str, Any]:
     The list is this host's copy, which may be stale. `claimants` adds up to 20 holders and 20
     waiters of each lock.
     """
-    found = call.host.machine.locks(request.prefix, after=request.after, limit=request.limit + 1)
+    found = call.host.runtime.group.machine.locks(
+        request.prefix, after=request.after, limit=request.limit + 1
+    )
     rows = (_lock(one) | _claimants(call, request, one) for one in found)
     return first_of("locks", rows, request.limit)
 
@@ -265,7 +267,7 @@ async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
     These are the elections of applications, not of Raft. The list is this host's copy, which may be
     stale.
     """
-    machine = call.host.machine
+    machine = call.host.runtime.group.machine
     found = machine.elections(request.prefix, after=request.after, limit=request.limit + 1)
     rows = (_election(one) | _claimants(call, request, one) for one in found)
     return first_of("elections", rows, request.limit)

@@ -95,8 +95,8 @@ async def find(call: Call, request: OneRun) -> handles.Run[Any]:
     from quorate.hosts.agents.runs.watch import find_run
 
     run = call.host.runs.get(request.id)
-    await call.host.group.read_point("linearizable", call.timeout)
-    find_run(call.host.group, request.id)
+    await call.host.runtime.group.read_point("linearizable", call.timeout)
+    find_run(call.host.runtime.group, request.id)
     return run
 
 

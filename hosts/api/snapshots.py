@@ -42,7 +42,7 @@ async def list_snapshots(call: Call, request: Empty) -> Snapshots:
 
     The list has only the newest snapshot, and is empty if there is none.
     """
-    latest = call.host.replicated.latest()
+    latest = call.host.runtime.folder.state.latest()
     if latest is None:
         return Snapshots([])
     return Snapshots([Snapshot(latest.id, latest.index, latest.term, latest.size, latest.sha256)])

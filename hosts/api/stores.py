@@ -85,7 +85,7 @@ def _bytes_of(text: str, what: str) -> bytes:
 
 
 def _existing(host: Host, name: str) -> handles.Store:
-    stores = host.stores
+    stores = host.runtime.stores
     known = stores.is_open and (
         name in stores.request_handler.plane.catalog.agreed or name in stores.replica.stores()
     )
@@ -150,8 +150,8 @@ class Stores(Struct):
 
 
 def _summary(host: Host, name: str) -> Store:
-    replica = host.stores.replica
-    agreed = host.stores.request_handler.plane.catalog.agreed.get(name)
+    replica = host.runtime.stores.replica
+    agreed = host.runtime.stores.request_handler.plane.catalog.agreed.get(name)
     keys = sum(1 for _ in islice(replica.keys(name), KEYS_COUNTED_MAX + 1))
     conflicts = len(replica.conflicts(name, b"", CONFLICTS_COUNTED_MAX + 1))
     return Store(
@@ -177,7 +177,7 @@ async def list_stores(call: Call, request: Empty) -> Stores:
 
     The counts are those of this host, and stop at 10,000 keys and 1,000 conflicts.
     """
-    stores = call.host.stores
+    stores = call.host.runtime.stores
     if not stores.is_open:
         return Stores([], open=False)
     replica = stores.replica

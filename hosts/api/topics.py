@@ -91,7 +91,7 @@ async def list_topics(call: Call, request: ListTopics) -> Object:
 
     from quorate.hosts.topics.rows import topics_of
 
-    group, names = call.host.group, list[str]()
+    group, names = call.host.runtime.group, list[str]()
     await group.read_point("linearizable", call.timeout)
     while len(names) <= request.limit:
         after = names[-1] if names else request.after

@@ -162,9 +162,12 @@ class Cluster(PublicApi):
         while True:
             running = list(self.hosts.values())
             for host in running:
-                term = host.group.term
-                agree = sum(h.group.leader == host.id and h.group.term == term for h in running)
-                if host.group.leads and agree > len(host.configuration.voters) // 2:
+                term = host.runtime.group.term
+                agree = sum(
+                    h.runtime.group.leader == host.id and h.runtime.group.term == term
+                    for h in running
+                )
+                if host.runtime.group.leads and agree > len(host.configuration.voters) // 2:
                     return host
             if loop.time() > until:
                 raise Timeout(f"no leader after {timeout:g} s")

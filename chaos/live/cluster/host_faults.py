@@ -141,13 +141,13 @@ async def heal(host: Host, order: Order) -> Answer:
 async def compaction(host: Host, order: Order) -> Answer:
     """Take a snapshot and keep only a few log entries, so that lagging hosts need the snapshot."""
     made = await host.snapshot(timeout=GROUP_S)
-    host.driver.compact(int(order.get("keep_entries", KEEP_ENTRIES)))
-    return {"done": 1, "index": made["index"], "base": host.driver.journal.base_index}
+    host.runtime.raft.compact(int(order.get("keep_entries", KEEP_ENTRIES)))
+    return {"done": 1, "index": made["index"], "base": host.runtime.raft.journal.base_index}
 
 
 async def transfer(host: Host, order: Order) -> Answer:
     """Transfer the leadership to `to`, or to the most up-to-date host."""
-    before = host.group.leader
+    before = host.runtime.group.leader
     after = await host.transfer_leadership(order.get("to"), timeout=GROUP_S)
     return {"done": int(after != before), "from": before, "to": after}
 
@@ -202,7 +202,7 @@ async def counters(host: Host, order: Order) -> Answer:
     For each peer, `heard` counts received bytes, `connections` inbound connections, and `connects`
     outbound ones. `commits_hurt` counts the commits that a disk fault affected.
     """
-    wire = cast("dict[str, Any]", host.mesh.statistics())
+    wire = cast("dict[str, Any]", host.runtime.mesh.statistics())
     heard = cast("dict[str, dict[str, int]]", wire.get("heard", {}))
     links = cast("dict[str, dict[str, Any]]", wire.get("links", {}))
     status = host.status()
@@ -214,7 +214,7 @@ async def counters(host: Host, order: Order) -> Answer:
         "rtt_ms": {peer: one["rtt_last_ms"] or 0.0 for peer, one in links.items()},
         "ahead_s": _clock(host).ahead_s,
         "commits_hurt": _disk(host).commits_hurt,
-        "base": host.driver.journal.base_index,
+        "base": host.runtime.raft.journal.base_index,
         "role": status.get("role"),
         "term": status.get("term"),
         "members": [[row["id"], row["role"]] for row in status["members"]],

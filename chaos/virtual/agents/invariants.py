@@ -37,7 +37,10 @@ class AgentInvariants:
     def on_message(self, machine: Machine, message: dict[str, Any]) -> None:
         """Record, for an arriving batch, which senders are known to be superseded."""
         assert machine.host is not None
-        group, over = machine.host.machine, self._over.setdefault((machine.id, machine.lives), {})
+        group, over = (
+            machine.host.runtime.group.machine,
+            self._over.setdefault((machine.id, machine.lives), {}),
+        )
         for parts in message.get("b", ()):
             inner = parts[3] if parts[0] == wire.FORWARD else parts
             if inner[0] <= wire.TELL and inner[6]:
@@ -78,7 +81,10 @@ class AgentInvariants:
         """Check that lookups match the state that the host has applied."""
         assert machine.host is not None
         for name in names:
-            shown, known = agents_of(machine).look(name), machine.host.machine.agent(name)
+            shown, known = (
+                agents_of(machine).look(name),
+                machine.host.runtime.group.machine.agent(name),
+            )
             if (shown is None) != (known is None):
                 self._world.find(
                     f"{machine.id} shows {name} as {shown}, but its state machine has {known}"

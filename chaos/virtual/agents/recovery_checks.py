@@ -124,10 +124,12 @@ class RecoveryChecks:
     def _is_postponed(self, call: AgentCall) -> bool:
         """Whether the reminder is stored but not due, because the clock that set it was ahead."""
         host = self._machines[0].host
-        stored = None if host is None else host.group.machine.reminder(call.name, f"r{call.id}")
+        stored = (
+            None if host is None else host.runtime.group.machine.reminder(call.name, f"r{call.id}")
+        )
         if host is None or stored is None:
             return False
-        return stored.due_ms / 1000 - host.group.clock.wall() > CLOCK_ERROR_MIN_S
+        return stored.due_ms / 1000 - host.runtime.group.clock.wall() > CLOCK_ERROR_MIN_S
 
     # --- fault-free operation ---------------------------------------------------------------------
 

@@ -155,7 +155,7 @@ class Procedures:
     def _snapshot(self) -> Steps:
         async def compact(host: Host) -> None:
             await host.snapshot(timeout=CALL_S)
-            host.driver.compact()
+            host.runtime.raft.compact()
 
         self._nemesis.note("snapshots and compaction")
         for machine in self._machines:
@@ -188,7 +188,7 @@ class Procedures:
         leader = self._world.leader()
         if leader is None or leader.host is None or leader.id in self.outdated:
             return None
-        node = leader.host.driver.node
+        node = leader.host.runtime.raft.node
         if node.commit_index < max(node.configuration_index, node.leadership.term_start):
             return None
         return {member.id: member.role for member in node.configuration.members}
@@ -223,9 +223,9 @@ class Procedures:
             host, role = machine.host, "learner" if machine.id in self._learners else "voter"
             if host is None or host.state != "running" or roles.get(machine.id) != role:
                 return f"{machine.id} to be a {role}"
-            if host.driver.journal.doubt:
+            if host.runtime.raft.journal.doubt:
                 return f"{machine.id} to catch up"
-            ring = host.stores.replica.ring if host.stores.is_open else None
+            ring = host.runtime.stores.replica.ring if host.runtime.stores.is_open else None
             if ring is None or ring.before is not None or len(ring.hosts) < len(roles):
                 return f"the stores' keys to reach their owners ({machine.id} has {ring})"
         return ""

@@ -126,7 +126,7 @@ class Callers:
         op, host = self._invoke(machine, next(self._ids), "read", key, None), _host(machine)
         try:
             op.value = await host.kv.get(key, timeout=DEADLINE_S)
-            op.index, op.outcome = host.replicated.applied_index, "ok"
+            op.index, op.outcome = host.runtime.folder.state.applied_index, "ok"
             self._seen[key] = op.value
         except QuorateError:
             op.outcome = "no"

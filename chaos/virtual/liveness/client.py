@@ -49,7 +49,7 @@ class Client:
     @property
     def is_stalled(self) -> bool:
         """Whether the host has given up its work because it cannot keep up."""
-        return bool(self._host.group.stalled)
+        return bool(self._host.runtime.group.stalled)
 
     async def set_up(self) -> None:
         """Take the lock, and start the agent, step and job that the host must keep."""

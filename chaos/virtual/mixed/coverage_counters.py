@@ -87,11 +87,11 @@ def _keys_move(world: World) -> bool:
     """Whether a host follows a moving ring, or still holds keys of the ring before."""
     for machine in world.running():
         host = machine.host
-        if host is None or host.state != "running" or not host.stores.is_open:
+        if host is None or host.state != "running" or not host.runtime.stores.is_open:
             continue
-        ring = host.stores.replica.ring
+        ring = host.runtime.stores.replica.ring
         if ring is None or ring.epoch == 1:
             continue
-        if ring.before is not None or not host.stores.rebalancer.dropping.handed_over():
+        if ring.before is not None or not host.runtime.stores.rebalancer.dropping.handed_over():
             return True
     return False

@@ -167,7 +167,7 @@ class OverloadSubject(Subject):
                 self.world.find(self._describe(f"{what} was lost in {self._phase!r}"))
         links, value_bytes = self.world.network.links.values(), self._scenario.value_bytes
         lines = [sum(link.lanes.queued_bytes) / value_bytes for link in links]
-        lines += [len(host.group.submitter.proposer.waiting) for host in hosts]
+        lines += [len(host.runtime.group.submitter.proposer.waiting) for host in hosts]
         lines += [len(agent.queue) for host in hosts for agent in host.runtime.agents.live.values()]
         checker.backlog = max(checker.backlog, *lines)
 

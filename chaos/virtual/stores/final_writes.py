@@ -78,7 +78,7 @@ class Audit:
         host = self._world.machines[host_id].host
         assert host is not None
         self._hosts[host_id].open_stores()
-        return host.stores.request_handler.parts(store).core.view(key)
+        return host.runtime.stores.request_handler.parts(store).core.view(key)
 
     def _spawn(self, host: HostCalls, what: str, work: Coroutine[Any, Any, None]) -> None:
         async def run() -> None:

@@ -69,7 +69,7 @@ class HostView:
         """Return the hosts that were unreachable when the key's partition moved here."""
         host = self.machine.host
         assert host is not None
-        return host.stores.rebalancer.unheard(
+        return host.runtime.stores.rebalancer.unheard(
             self.data.partition_of(store, key), self.data.stores()[store]
         )
 
@@ -77,7 +77,11 @@ class HostView:
     def gave_up_partitions(self) -> bool:
         """Whether the host took over partitions without reaching any of their former owners."""
         host = self.machine.host
-        return self.running and host is not None and host.stores.rebalancer.gaining.given_up > 0
+        return (
+            self.running
+            and host is not None
+            and host.runtime.stores.rebalancer.gaining.given_up > 0
+        )
 
     # --- the disk ---------------------------------------------------------------------------------
 

@@ -157,11 +157,13 @@ class StoresSubject(Subject):
         for machine in self.world.running():
             if machine.host is None:
                 continue
-            if machine.host.stores.cut_off():
+            if machine.host.runtime.stores.cut_off():
                 return f"{machine.id} has not heard from the leader"
             members = set(machine.host.configuration.ids)
             for peer in self.world.running() if machine.id in members else ():
-                if peer.id in members - {machine.id} and not machine.host.mesh.is_up(peer.id):
+                if peer.id in members - {machine.id} and not machine.host.runtime.mesh.is_up(
+                    peer.id
+                ):
                     return f"{machine.id} has not reconnected to {peer.id}"
         for host in recovery_checks.owners_of_data(self.watch):
             if host.data.writer.clock_error is not None:

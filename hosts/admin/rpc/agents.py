@@ -92,7 +92,7 @@ def opened(
         options[key] = min(options[key], SECONDS_MAX)
     known = options[KNOWN] = ProxyTypeInfo(None, None, options.pop("method_s", None))
     if words is not None:
-        agents, now = call.host.agents, call.host.group.clock.monotonic
+        agents, now = call.host.agents, call.host.runtime.group.clock.monotonic
 
         async def starts(until: float) -> None:
             kind = await _kind(agents, words[0], max(0.0, until - now()))
@@ -137,7 +137,7 @@ async def keep_dead(
     given = {"consistency": level, "request_id": request_id}
     opened(call, (name, method, body, {key: one for key, one in given.items() if one}, None))
     Retry(tries, delay=delay_ms, delay_max=max_ms)  # Validates the retry settings.
-    group, why = call.host.group, why[:WHY_CHARS_MAX] or "unknown"
+    group, why = call.host.runtime.group, why[:WHY_CHARS_MAX] or "unknown"
     dead = DurableMessage(
         *(group.time.now_ms(), group.host_id, "client", 0, method, body, level),
         *(tries, delay_ms, max_ms, why, tracing.capture(), on[:METHOD_CHARS_MAX]),
@@ -148,7 +148,7 @@ async def keep_dead(
 
 async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
     """Return the newest dead letters that fit into one response, oldest first."""
-    await call.host.group.read_point("linearizable", call.left_s)
+    await call.host.runtime.group.read_point("linearizable", call.left_s)
     letters = call.host.agents.dead_letters(name)
     budget, found = PageBudget(len(letters)), list[tuple[Any, ...]]()
     for letter in reversed(letters):
@@ -213,7 +213,7 @@ async def inspect(call: Call, name: str, limit: int) -> Any:
 
 async def page(call: Call, pattern: str | None, prefix: str, limit: int, after: str) -> Any:
     found = await call.host.agents.list(pattern, prefix=prefix, limit=limit, after=after)
-    return list(found), found.after, call.host.machine.revision + 1
+    return list(found), found.after, call.host.runtime.group.machine.revision + 1
 
 
 async def scan(

@@ -38,7 +38,9 @@ class Call:
         self.target: list[str] = []
         """The fields that identify what a write changes, for the audit log."""
         self.size_bytes = len(request.body)
-        self._until = host.group.clock.monotonic() + min(request.amount / 1000, TIMEOUT_MAX_S)
+        self._until = host.runtime.group.clock.monotonic() + min(
+            request.amount / 1000, TIMEOUT_MAX_S
+        )
         self._send_piece = send_piece
         self._window_bytes = 0
         self._room = asyncio.Event()
@@ -46,11 +48,11 @@ class Call:
     @property
     def left_s(self) -> float:
         """The seconds left until the call's deadline."""
-        return max(0.001, self._until - self.host.group.clock.monotonic())
+        return max(0.001, self._until - self.host.runtime.group.clock.monotonic())
 
     def change(self, request_id: str | None) -> WriteKeywords:
         """Return the options for one attempt of a write. The client does the retries."""
-        self.host.group.once.tracker.track(request_id, is_remote=True)
+        self.host.runtime.group.once.tracker.track(request_id, is_remote=True)
         return {"timeout": self.left_s, "request_id": request_id}
 
     async def put(self, piece: object) -> None:

@@ -64,16 +64,16 @@ class CallHandler:
         self._host = host
         self._role: Role = role
         self._on_order = on_order
-        self.client = ConnectedClient(host.group.clock.monotonic, role)
+        self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
         self.is_old = False
         """Whether the client would hang up on a frame over `OLD_BODY_BYTES_MAX`."""
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
         """(whether the frame waits its turn, its number, the frame)"""
-        self._frame_taken = AppliedSignal(host.group.own_loop.create_future)
+        self._frame_taken = AppliedSignal(host.runtime.group.own_loop.create_future)
         self._frame_numbers = count()
         self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
-        self._now = host.group.clock.monotonic
+        self._now = host.runtime.group.clock.monotonic
         self._sending_since, self._sending_bytes = self._now(), 0
         self._open_bytes = self._unsent_bytes = 0
         self._changing: set[asyncio.Task[Any]] = set()
@@ -188,7 +188,7 @@ class CallHandler:
         host.check()
         function, changes, role = CALLS[name]
         demand(role or ("operate" if changes else "read"), self._role, f"a change ({name})")
-        if changes and host.group.is_removed():  # Fail fast, so that the client fails over.
+        if changes and host.runtime.group.is_removed():  # Fail fast, so that the client fails over.
             raise RemovedFromCluster(
                 f"{name}: host {host.id!r} is no longer a member of the cluster"
             )
@@ -241,7 +241,7 @@ class CallHandler:
             if _changes(request):
                 raise OutcomeUnknown(f"the answer was not sent: {error}") from error
             raise
-        machine = self._host.machine
+        machine = self._host.runtime.group.machine
         reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
         if kind == frames.ANSWER and len(body) > SHORT_BYTES:
             self._backlog.on_large_reply(request.name, len(body))

@@ -90,7 +90,7 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
         raise UsageError("a command must begin with its operation number")
     commands.validate(command)
     _check_allowed(command)
-    group = call.host.group
+    group = call.host.runtime.group
     if commands.is_new(command):
         await group.once.begin(call.left_s)
     if commands.has_uploads(command):
@@ -102,12 +102,14 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
 
 async def forget(call: Call, records: list[Any]) -> None:
     """Release the keys of a client's own commands, and the IDs under which this host acted."""
-    call.host.group.once.tracker.release(record for record in records if type(record) is str)
-    call.host.group.once.forget([record for record in records if type(record) is bytes])
+    call.host.runtime.group.once.tracker.release(
+        record for record in records if type(record) is str
+    )
+    call.host.runtime.group.once.forget([record for record in records if type(record) is bytes])
 
 
 async def read_time(call: Call) -> int | None:
-    return await call.host.group.read_time_ms(call.left_s)
+    return await call.host.runtime.group.read_time_ms(call.left_s)
 
 
 async def read(call: Call, level: str, name: str, raw_args: Any) -> Any:
@@ -119,16 +121,16 @@ async def read(call: Call, level: str, name: str, raw_args: Any) -> Any:
         _check_namespace(args[namespace_at])
     if any(type(limit) is int and not 0 < limit <= RANGE_KEYS_MAX for limit in args):
         raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}")
-    return query(await call.host.group.read_point(level, call.left_s), *args)
+    return query(await call.host.runtime.group.read_point(level, call.left_s), *args)
 
 
 async def ready(call: Call) -> None:
-    await call.host.group.read_point("linearizable", call.left_s)
+    await call.host.runtime.group.read_point("linearizable", call.left_s)
 
 
 async def leader(call: Call) -> str:
     """Return the leader's admin address, or "" if this host leads or does not know it."""
-    group = call.host.group
+    group = call.host.runtime.group
     address = group.leader and not group.leads and admin_address(call.host.runtime, group.leader)
     return codec.decode_value(address) if address else ""
 
@@ -139,7 +141,7 @@ async def health(call: Call) -> Any:
 
 async def pulse(call: Call, revision: int) -> tuple[str, str, bool]:
     """Return (host, cluster, whether it can serve), after catching up to the client's revision."""
-    host, group = call.host, call.host.group
+    host, group = call.host, call.host.runtime.group
     if group.machine.revision < revision and group.quorum_reachable:
         with suppress(Unavailable):
             await ready(call)
@@ -147,13 +149,13 @@ async def pulse(call: Call, revision: int) -> tuple[str, str, bool]:
 
 
 def pulse_answer(host: Host, revision: int) -> tuple[str, str, bool]:
-    serves = can_serve(host) and host.machine.revision >= revision
+    serves = can_serve(host) and host.runtime.group.machine.revision >= revision
     return host.id, host.runtime.settings.cluster, serves
 
 
 def can_serve(host: Host) -> bool:
     """Return whether the host knows a leader, reaches a majority, keeps up and stays a member."""
-    group = host.group
+    group = host.runtime.group
     serves = group.quorum_reachable and group.leader is not None and not group.is_removed()
     return serves and not group.stalled and not host.members.departure.is_leaving
 
@@ -161,13 +163,15 @@ def can_serve(host: Host) -> bool:
 async def watch(call: Call, space: Space, prefix: str, namespace: str | None, first: int) -> None:
     if space == "kv":
         _check_namespace(namespace)
-    await _send_events(call, call.host.group.watch(space, prefix, namespace, first), first, None)
+    await _send_events(
+        call, call.host.runtime.group.watch(space, prefix, namespace, first), first, None
+    )
 
 
 async def watch_keys(call: Call, prefix: str, namespace: str, keys: list[str], first: int) -> None:
     """Like `watch`, for only some of the keys with a prefix."""
     _check_namespace(namespace)
-    changes = call.host.group.watch("kv", prefix, namespace, first)
+    changes = call.host.runtime.group.watch("kv", prefix, namespace, first)
     await _send_events(call, changes, first, set(keys))
 
 
@@ -192,7 +196,7 @@ async def _send_events(call: Call, changes: Watch, first: int, keys: set[str] | 
 
 
 async def renew(call: Call, leases: list[int]) -> Any:
-    group = call.host.group
+    group = call.host.runtime.group
     if group.leader is None:
         raise NoLeader(f"host {call.host.id!r} knows no leader")
     return await group.renew(group.leader, leases, call.left_s)
@@ -200,12 +204,14 @@ async def renew(call: Call, leases: list[int]) -> Any:
 
 async def granted(call: Call, kind: Kind, name: str, lease: int, owner: bytes) -> int | None:
     place = ClaimId(kind, name, lease, owner)
-    if call.host.machine.claim_token(*place) is None:  # It may have used another member.
+    if (
+        call.host.runtime.group.machine.claim_token(*place) is None
+    ):  # It may have used another member.
         await ready(call)
-    return await call.host.group.wait_granted(place, None)
+    return await call.host.runtime.group.wait_granted(place, None)
 
 
 async def elected(call: Call, name: str, seen: tuple[int, bytes] | None, revision: int) -> Any:
-    if call.host.machine.revision < revision:  # Never report an earlier leader.
+    if call.host.runtime.group.machine.revision < revision:  # Never report an earlier leader.
         await ready(call)
-    return await call.host.group.wait_elected(name, seen)
+    return await call.host.runtime.group.wait_elected(name, seen)

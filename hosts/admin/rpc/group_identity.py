@@ -17,7 +17,7 @@ async def identity(call: Call, revision: int) -> tuple[str, int, bool]:
     The ID is empty while this host has no group. The last field exposes a group that kept its ID
     but lost history, such as one whose folders were all replaced by older copies.
     """
-    group, went_back = call.host.group, False
+    group, went_back = call.host.runtime.group, False
     if group.machine.revision < revision and group.quorum_reachable:
         with suppress(Unavailable):
             went_back = (await group.read_point("linearizable", call.left_s)).revision < revision

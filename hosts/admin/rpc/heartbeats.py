@@ -61,7 +61,7 @@ class Heartbeats:
             host.check()
             if not can_serve(host):
                 return
-            machine, addresses = host.machine, other_addresses(host)
+            machine, addresses = host.runtime.group.machine, other_addresses(host)
             reply = frames.Reply(frames.HEARTBEAT, 0, machine.revision, machine.applied_index, BODY)
             data = frames.write(reply)
             for client in clients[start : start + CLIENTS_AT_ONCE]:

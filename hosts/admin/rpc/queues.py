@@ -88,7 +88,7 @@ async def announce(
 async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
     """Wait for a worker's turn. If its client falls silent, withdraw its standing take."""
     queue, stage, client = checks.name(queue), checks.stage(stage), call.client
-    group, turn = call.host.group, _jobs(call).turn(queue, stage, waiter)
+    group, turn = call.host.runtime.group, _jobs(call).turn(queue, stage, waiter)
     try:
         with nullcontext() if client.release else client.observed.taking(queue, stage):
             while not (await asyncio.wait([turn], timeout=SILENT_WORKER_S / 2))[0]:

@@ -26,7 +26,7 @@ def _invocation(call: Call, message: Message) -> Invocation:
 
 def _is_its_own(call: Call, run: str, error: QuorateError) -> bool:
     try:
-        kept = find_run(call.host.group, run)[1].error
+        kept = find_run(call.host.runtime.group, run)[1].error
     except NotFound:
         return False
     return kept is not None and str(error_of(kept)) == str(error)
@@ -70,7 +70,7 @@ async def page(call: Call, pattern: str, status: str, after: str, limit: int) ->
         call.host.runs, pattern=pattern, status=status, after=after, limit=limit
     )
     rows, _ = await describe_all(found)
-    return rows, found.after, call.host.machine.revision + 1
+    return rows, found.after, call.host.runtime.group.machine.revision + 1
 
 
 async def describe(call: Call, run: str) -> Any:

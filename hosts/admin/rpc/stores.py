@@ -50,7 +50,7 @@ async def _do(
 async def change(
     call: Call, id_: str | None, where: Where, method: Changes, args: list[Any], given: Options
 ) -> Any:
-    call.host.group.once.tracker.track(id_, is_remote=True)
+    call.host.runtime.group.once.tracker.track(id_, is_remote=True)
     receipt, token = await _do(call, where, method, args, [*given, ("request_id", id_)])
     covering = b""
     with suppress(Unavailable):  # No session was ever used in this cluster.
@@ -59,9 +59,9 @@ async def change(
 
 
 async def _exists(call: Call, store: str) -> bool:
-    if call.host.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is None:
-        await call.host.group.read_point("linearizable", call.left_s)
-    return call.host.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is not None
+    if call.host.runtime.group.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is None:
+        await call.host.runtime.group.read_point("linearizable", call.left_s)
+    return call.host.runtime.group.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is not None
 
 
 async def read(call: Call, where: Where, method: Reads, args: list[Any], given: Options) -> Any:
