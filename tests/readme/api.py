@@ -28,7 +28,7 @@ INTERNAL = {
     "Put": "encoded",
     "Stage": "read",
 }
-"""The internal members of value classes (`*`: any class). Other classes declare `_quorate_hidden`."""
+"""The internal members of value classes (`*`: any class). Others declare `_quorate_hidden`."""
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
