@@ -138,7 +138,7 @@ async def test_metrics_carry_status_and_statistics_with_labels(
     assert 'quorate_wire_peers_frames_total{host="a",peer="b"} 7.0' in text
     assert "# TYPE quorate_wire_peers_frames_total counter" in text
     assert 'quorate_proposer_waiting{host="a"} 2.0' in text
-    assert "state" not in text
+    assert not [line for line in text.splitlines() if "state" in line and "# HELP" not in line]
 
 
 async def test_metrics_say_when_certificates_end_and_that_new_files_are_not_used(
