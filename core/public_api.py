@@ -5,7 +5,7 @@ Many of them were released without a leading underscore, so they must keep their
 
 from __future__ import annotations
 
-from inspect import currentframe, getmodulename
+from inspect import currentframe
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Protocol
 
@@ -17,8 +17,9 @@ else:
 
 def is_called_by(*modules: str) -> bool:
     """Return whether one of the modules is on the stack. `help()` has no hook except `dir()`."""
-    frames = walk_stack(currentframe())
-    return any(getmodulename(frame.f_code.co_filename) in modules for frame, _ in frames)
+    # `__name__` would be "__main__" under `python -m pydoc`.
+    specs = (frame.f_globals.get("__spec__") for frame, _ in walk_stack(currentframe()))
+    return any(spec is not None and spec.name in modules for spec in specs)
 
 
 def internal_names(cls: type) -> set[str]:
@@ -42,4 +43,5 @@ class PublicApi(metaclass=_PublicClass):
 
     def __dir__(self) -> set[str]:
         names = set(super().__dir__())
-        return names if is_called_by("mock") else names - internal_names(type(self))
+        is_mocked = is_called_by("unittest.mock", "mock.mock")
+        return names if is_mocked else names - internal_names(type(self))

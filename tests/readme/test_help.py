@@ -46,6 +46,11 @@ async def test_completion_offers_exactly_the_documented_members():
             assert offered == {member.name for member in members(type(thing))}
 
 
+def test_a_programs_own_module_named_mock_sees_the_public_members():
+    code = compile("dir(cluster)", "app/mock.py", "eval")
+    assert "prepare" not in eval(code, {"cluster": quorate.Cluster.local(1)})
+
+
 def test_a_mock_of_a_class_keeps_the_internal_members():
     assert create_autospec(quorate.Host).wait_until
     assert Mock(spec=quorate.Cluster.local(1)).prepare
