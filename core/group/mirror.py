@@ -19,6 +19,7 @@ from typing import Any, Final
 from quorate.core.codec import show_value
 from quorate.core.errors import (
     Compacted,
+    ConfigError,
     LimitExceeded,
     QuorateError,
     Stopped,
@@ -50,6 +51,8 @@ class _Keeper:
         self.values: dict[str, Any] = {}
         self.cursor = 0
         self.ended: QuorateError | None = None
+        self.rejection: ConfigError | None = None
+        """Why the hosts reject the client's token or certificate. A successful load clears it."""
         self._page_ends: list[str] = []
         self._page_cursors: list[int] = []
         """The cursor of each page. A page already includes the changes before its cursor."""
@@ -76,17 +79,20 @@ class _Keeper:
         error_log, what = self._transport.error_log, f"the reload of kv.follow({prefix!r:.60})"
         try:
             while True:
-                with suppress(Compacted, Collected, Unavailable):
+                with suppress(Compacted, Collected, ConfigError, Unavailable):
                     changes = watch(self.cursor)
-                    while self._loaded_in == self._transport.group_changes:
+                    while not self.rejection and self._loaded_in == self._transport.group_changes:
                         await self._load_and_apply(await changes.take_page())
                         self.cursor = changes.cursor
                 try:
                     await self.load()
+                    self.rejection = None
                     error_log.succeeded(what)
                 except Stopped:
                     raise
-                except Unavailable as error:
+                except (ConfigError, Unavailable) as error:
+                    if isinstance(error, ConfigError):
+                        self.rejection = error
                     error_log.ended(what, error)
                     await asyncio.sleep(AGAIN_S)
         except QuorateError as error:
@@ -129,7 +135,7 @@ class Followed(Mapping[str, V]):
 
     Get one from `KV.follow`, and read it from any thread without `await`. It keeps its last
     contents while the cluster is unreachable. Reading raises `Stopped` once the mapping, its host
-    or its client is closed.
+    or its client is closed, and `ConfigError` while the hosts reject the client's credentials.
 
     With `type`, reading a value that cannot be converted raises `WrongType` or `Unreadable` until
     its key is corrected or deleted. So do `copy`, `items` and `values`. The previous value is never
@@ -148,8 +154,8 @@ class Followed(Mapping[str, V]):
         return self._keeper.cursor
 
     def _values(self) -> dict[str, Any]:
-        if self._keeper.ended is not None:
-            raise copy(self._keeper.ended)
+        if error := self._keeper.ended or self._keeper.rejection:
+            raise copy(error)
         return self._keeper.values
 
     def _checked(self, value: V) -> V:

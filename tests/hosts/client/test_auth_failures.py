@@ -97,6 +97,31 @@ async def test_a_short_refusal_is_only_a_warning(
         assert (await waiting).value == 1
 
 
+@scenario
+async def test_a_followed_mapping_resumes_when_the_token_is_accepted_again(monkeypatch):
+    monkeypatch.setattr(auth_failures, "REFUSED_MAX_S", 0.3)
+
+    def read():
+        try:
+            return config.get("k")
+        except quorate.ConfigError:
+            return "rejected"
+
+    async with (
+        hosts(admin_token=TOKEN) as cluster,
+        quorate.connect(ports(cluster), token=TOKEN, **PATIENT) as client,
+    ):
+        config = await client.kv.follow()
+        await restart(cluster, admin_token="new" * 8)
+        await until(lambda: read() == "rejected")
+        await cluster.hosts["a"].kv.put("k", 1)
+        await restart(cluster)
+        await until(lambda: read() == 1)
+        await client.kv.put("k", 2)
+        await until(lambda: read() == 2)
+        assert config.copy() == {"k": 2}
+
+
 def test_hosts_that_are_only_down_never_count_as_refusing() -> None:
     seen = auth_failures.RejectedHosts()
     seen.on_no_host(0, refused=True)
