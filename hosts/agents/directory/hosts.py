@@ -12,6 +12,7 @@ from quorate.consistency.store.waits import Notifier
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
+from quorate.core.machine.commands import LARGE_VERSION, RELEASED_VERSION
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.model.start_spec import spec_of
 
@@ -175,4 +176,10 @@ class AgentHosts:
 
     def speaks(self, host: str) -> int:
         """Return the agent protocol version of a host: see `SPEAKS`."""
-        return self._speaks.get(host, 1)
+        if host in self._speaks:
+            return self._speaks[host]
+        # A host without agents publishes no row, but its command version implies its release.
+        supported = self._group.versions.supported_by(host) or self._group.machine.command_version
+        if supported >= LARGE_VERSION:
+            return 3
+        return 2 if supported > RELEASED_VERSION else 1

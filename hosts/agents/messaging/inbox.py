@@ -22,7 +22,6 @@ from quorate.core.errors import (
     NotCommitted,
     QuorateError,
 )
-from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.agents.activation.failed_turns import was_attempt
@@ -90,7 +89,6 @@ class Inbox:
         self.on_cancel = on_cancel
         self.on_read = on_read
         self._host_id = context.host_id
-        self._group = context.group
         self._call_soon = context.loop.call_soon
         self._directory = directory
         self._live = activations.live
@@ -287,16 +285,12 @@ class Inbox:
             lambda: self._on_dead(parts[2], self._message(origin, parts, 0), lost),
         )
 
-    def _reads_large(self, host: str) -> bool:
-        """Return whether a host accepts a large result. One without agents publishes no version."""
-        return self._directory.speaks(host) >= 3 or self._group.versions.may_use(LARGE_VERSION)
-
     def answer(self, host: str, id_: int, ok: bool, value: object, degraded: bool) -> None:
         """Send the outcome of an ask to the host that asked."""
         if ok:
             try:
                 body = wire.encode_answer(value, "the method")
-                if len(body) > wire.ORDINARY_BODY_BYTES_MAX and not self._reads_large(host):
+                if len(body) > wire.ORDINARY_BODY_BYTES_MAX and self._directory.speaks(host) < 3:
                     raise LimitExceeded(
                         f"the method: the result has {len(body)} bytes; the limit is "
                         f"{wire.ORDINARY_BODY_BYTES_MAX} until host {host!r} is upgraded"

@@ -14,6 +14,11 @@ class Till(quorate.Agent):
     async def work(self):
         await asyncio.sleep(0.4)  # tidy-ok: virtual time
 
+    @quorate.options(timeout=120)
+    async def count_stock(self):
+        await asyncio.sleep(60)  # tidy-ok: virtual time
+        return 7
+
     async def pay(self):
         self.paid = True
 
@@ -49,3 +54,9 @@ async def test_an_ordinary_ask_is_handled_although_its_wait_timed_out(quorate_cl
         await asyncio.wait_for(till.ask.pay(), 0.05)
     await asyncio.sleep(1)  # tidy-ok: virtual time
     assert await till.is_paid()
+
+
+@pytest.mark.quorate(hosts=3, virtual=True, seeds=1)
+async def test_a_caller_that_runs_no_agents_waits_as_long_as_the_method_declares(quorate_cluster):
+    await quorate_cluster.hosts["a"].agents.start(Till, "till")
+    assert await quorate_cluster.hosts["b"].agents.get("till").count_stock() == 7
