@@ -34,6 +34,7 @@ from quorate.hosts.agents.messaging.proxy_types import (
     Named,
     ProxyTypeInfo,
     StartedRuns,
+    is_stoppable,
     taken_out,
 )
 from quorate.hosts.agents.runs import proxy_interceptor
@@ -66,13 +67,11 @@ class _PendingTell(NamedTuple):
 class RemoteAsk:
     """The client's implementation of `AskHandle`."""
 
-    stops = False
-    """Only the host knows whether a cancellation stops the call; `future` has the outcome."""
-
     def __init__(self, exchange: PendingCall, signature: Signature | None, call: Call) -> None:
         self._exchange = exchange
         self._signature = signature
         self.target, self.method = call[:2]
+        self._options = call[4] or {}
         self.future: asyncio.Future[Any] | None = exchange.answer
         self.degraded = False
         exchange.made = self._made
@@ -81,8 +80,12 @@ class RemoteAsk:
         value, self.degraded = answer
         return value if self._signature is None else self._signature.made(value)
 
+    @property
+    def is_stoppable(self) -> bool:
+        return is_stoppable(self._options, self._options.get(KNOWN))
+
     def cancel(self) -> bool:
-        return self._exchange.cancel()
+        return self._exchange.cancel(needs_outcome=self.is_stoppable)
 
     async def give_up(self) -> None:
         self._exchange.cancel()

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from quorate.core.codec import Malformed
-from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.errors import Cancelled, NotCommitted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.loop_guard import fail_soon
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import unpack
@@ -56,7 +56,7 @@ class PendingCall:
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0
         self.carried = b""
-        self.sent = self.lost = self._cancelled = False
+        self.sent = self.lost = self._cancelled = self._needs_outcome = False
         self.request_id = ""
         """The request ID to include in `OutcomeUnknown`."""
         self.made: Callable[[Any], Any] | None = None
@@ -93,13 +93,19 @@ class PendingCall:
             self._read_bytes = 0
         return unpack(body)
 
-    def cancel(self) -> bool:
-        """Cancel the request, and return whether it was open. The host reports the outcome."""
+    def cancel(self, *, needs_outcome: bool = False) -> bool:
+        """Cancel the request, and return whether it was open.
+
+        If the host reports no outcome, `answer` is cancelled. With `needs_outcome`, it gets an
+        error that says whether the request may have had an effect.
+        """
         if self.over.done() or self._cancelled:
             return False
-        self._cancelled = True
+        self._cancelled, self._needs_outcome = True, needs_outcome
         if self.sent:
             self.recall()
+        elif needs_outcome:
+            self.fail(Cancelled(f"{self.what} was cancelled before it was sent"))
         else:
             self._end()
         return True
@@ -129,7 +135,7 @@ class PendingCall:
             if not isinstance(error, QuorateError):
                 raise Malformed("the host sent an error frame without an error")
             self.fail(explain(error))
-        elif self._cancelled:
+        elif self._cancelled and not self._needs_outcome:
             self._end()
         else:
             self.break_off("the host dropped the call")

@@ -17,9 +17,9 @@ from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailab
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.options import KEPT_HERE
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.messaging.proxy_types import Args, Interceptor, Named
     from quorate.hosts.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
@@ -48,12 +48,12 @@ class AskHandle(Protocol):
         ...
 
     @property
-    def stops(self) -> bool:
+    def is_stoppable(self) -> bool:
         """Whether cancelling the call stops its turn."""
         ...
 
     def cancel(self) -> bool:
-        """Cancel the call, and return whether it was pending. With `stops`, see `future`."""
+        """Cancel the call, and return whether it was pending. If stoppable, see `future`."""
         ...
 
     async def give_up(self) -> None:
@@ -83,7 +83,7 @@ class AskRetry:
         self.target = target
         self.method = method
         self.id: str = sent.get("request_id", "")
-        self._stops = sent.get("on_cancel") == "stop"
+        self._options = sent
         self.future: asyncio.Future[Any] | None = future
         self.sent: AskHandle | None = None
         """The latest attempt."""
@@ -92,6 +92,7 @@ class AskRetry:
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.is_backing_off = False
         self._outcome = OutcomeTracker()
+        """For a cancellation between attempts, which `Retry.request` cannot report."""
 
     @property
     def degraded(self) -> bool:
@@ -99,16 +100,18 @@ class AskRetry:
         return self.sent is not None and self.sent.degraded
 
     @property
-    def stops(self) -> bool:
+    def is_stoppable(self) -> bool:
         """See `AskHandle`."""
-        return self._stops if self.sent is None else self.sent.stops
+        if self.sent is None:
+            return is_stoppable(self._options, self._options.get(KNOWN))
+        return self.sent.is_stoppable
 
     def cancel(self) -> bool:
         """See `AskHandle`."""
         assert self.future is not None
         if self.sent is not None:
             self.sent.cancel()
-        if self.stops:
+        if self.is_stoppable:
             self.stopping, was_pending = True, not self.future.done()
             if self.is_backing_off or self.sent is None:
                 self._end_cancelled()

@@ -14,6 +14,7 @@ from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
+from quorate.hosts.agents.messaging.proxy_types import is_stoppable
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
 
@@ -77,8 +78,7 @@ class CallDeadlines:
         timeout_s = None if "timeout" in options or GUARANTEED in options else method.timeout_s
         wanted = message.stops
         if method.on_cancel is not None:
-            on_cancel = options.get("on_cancel", method.on_cancel)
-            message.stops = method.on_cancel == "stop" == on_cancel
+            message.stops = is_stoppable(options, method)
         self._tell(activation, message, timeout_s, changed=message.stops != wanted)
         return True
 

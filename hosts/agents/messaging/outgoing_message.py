@@ -16,8 +16,9 @@ from quorate.core.histogram import Histogram
 from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo
+from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.messaging.send_order import Route
+from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn
@@ -32,6 +33,7 @@ class Caller(Protocol):
     """The time from sending an ask to its outcome, excluding streams."""
     breakers: Breakers
     now: Callable[[], float]
+    method_of: Callable[[str, str], Method | None]
 
     def on_late(self, message: OutgoingMessage, /) -> None:
         """Handle a message whose deadline has passed."""
@@ -105,9 +107,17 @@ class OutgoingMessage(Message):
         """Extend the deadline to the timeout that the method declares."""
         self.caller.put_off(self, timeout_s)
 
+    @property
+    def is_stoppable(self) -> bool:
+        """See `AskHandle`. `stops` reflects the method's policy only once the call has arrived."""
+        method = self.caller.method_of(self.target, self.method) or self.known
+        if self.stops or method is None or method.on_cancel is None:
+            return self.stops
+        return is_stoppable(self.options or {}, method)
+
     async def give_up(self) -> None:
-        """Handle the cancellation of the waiting task. With `stops`, wait for the turn to end."""
-        if self.stops and not self.ended:
+        """Handle the cancellation of the waiting task. If that stops the turn, wait for its end."""
+        if self.is_stoppable and not self.ended:
             await asyncio.wait([self.caller.stop_turn(self, "it was cancelled")])
         self.abandon()
 
@@ -117,7 +127,7 @@ class OutgoingMessage(Message):
         If this stops the turn, `future` gives the outcome.
         """
         assert self.future is not None
-        if self.stops:
+        if self.is_stoppable:
             if waits := not self.ended:
                 self.caller.stop_turn(self, "it was cancelled")
             return waits

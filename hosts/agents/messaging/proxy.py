@@ -27,22 +27,17 @@ class Pending:
     With `on_cancel="stop"`, cancelling a task that awaits it also stops the call.
     """
 
-    __slots__ = ("_message", "_options")
+    __slots__ = ("_message",)
 
-    def __init__(self, message: AskHandle, options: dict[str, Any] | None = None) -> None:
-        self._message, self._options = message, options
+    def __init__(self, message: AskHandle) -> None:
+        self._message = message
 
     def __await__(self) -> Generator[Any, None, Any]:
-        future = self.future
-        return (future if future.done() else self._wait()).__await__()
-
-    async def _wait(self) -> Any:
         try:
-            return await self.future
+            return (yield from self.future.__await__())
         except asyncio.CancelledError:
-            # Any other call was sent to be handled. A client knows only its own options.
-            if self._message.stops or (self._options or {}).get("on_cancel") == "stop":
-                await self._message.give_up()
+            if self._message.is_stoppable:  # any other call was sent to be handled
+                yield from self._message.give_up().__await__()
             raise
 
     @property
@@ -139,7 +134,7 @@ class Asks(_Names):
         def send(*args: Any, **kwargs: Any) -> Pending:
             if interceptor.is_in_run() and self._is_durable(method):
                 interceptor.check_unrecorded(name, method, options, "proxy.ask")
-            return Pending(ask(name, method, args, kwargs, options), options)
+            return Pending(ask(name, method, args, kwargs, options))
 
         return send
 

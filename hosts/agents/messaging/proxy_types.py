@@ -43,6 +43,8 @@ class ProxyTypeInfo(NamedTuple):
     """The method, if it has former names."""
     key_limit_runs: int = 0
     """The limit of runs per key that the method declares."""
+    on_cancel: str | None = None
+    """The cancellation policy that the method declares."""
 
 
 class KnownClass(NamedTuple):
@@ -58,7 +60,12 @@ class KnownClass(NamedTuple):
         if found is not None:
             renamed = found if found.former_names else None
             known = ProxyTypeInfo(
-                found.signature, self.starts, found.timeout_s, renamed, found.key_limit
+                found.signature,
+                self.starts,
+                found.timeout_s,
+                renamed,
+                found.key_limit,
+                found.on_cancel,
             )
         return {**(options or {}), KNOWN: known} if any(known) else options
 
@@ -141,6 +148,12 @@ class LocalMethods:
             return known.timeout_s
         found = self.find(target, method) if method in self._classes.slow else None
         return None if found is None else found.timeout_s
+
+
+def is_stoppable(options: Named, declared: ProxyTypeInfo | Method | None) -> bool:
+    """Return whether cancelling a call stops its turn. The call and the method can both veto."""
+    policies = options.get("on_cancel"), declared and declared.on_cancel
+    return "stop" in policies and "finish" not in policies
 
 
 def taken_out(
