@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import tomllib
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -50,10 +51,12 @@ SCRAPER = "X-Prometheus-Scrape-Timeout-Seconds"
 RENDERED_QUEUES = 50
 """How many queues a scrape renders before it lets other tasks run."""
 
-DESCRIPTIONS: dict[str, dict[str, str]] = tomllib.loads(
-    Path(__file__).with_name("metric_descriptions.toml").read_text(encoding="utf-8")
-)
-HELP = {name: text for section in DESCRIPTIONS.values() for name, text in section.items()}
+
+@cache
+def help_texts() -> dict[str, str]:
+    """Return the description of each metric, by its name."""
+    sections = tomllib.loads(Path(__file__).with_name("metric_descriptions.toml").read_text("utf8"))
+    return {name: text for section in sections.values() for name, text in section.items()}
 
 
 async def statistics(http: web.Request, call: Call, request: Empty) -> web.Response:
@@ -154,7 +157,7 @@ def _former(
 
 def _histogram(what: str, labels: tuple[str, ...], rows: Mapping[Any, Any]) -> Metric:
     name = f"quorate_{what}_seconds"
-    family = HistogramMetricFamily(name, HELP[name], labels=labels)
+    family = HistogramMetricFamily(name, help_texts()[name], labels=labels)
     for values, row in rows.items():
         family.add_metric(values, list(row["buckets"].items()), row["sum_s"])
     return family
@@ -202,7 +205,7 @@ def _families(samples: Iterable[Sample], host: str, *, former: bool = False) -> 
         family = gathered.get(name)
         if family is None:
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-            text = HELP.get(name) or name.replace("_", " ")
+            text = help_texts().get(name) or name.replace("_", " ")
             if former:
                 kind, text = UnknownMetricFamily, "A former name; ?names=current omits it"
             family = gathered[name] = kind(name, text, labels=names)

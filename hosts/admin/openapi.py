@@ -6,6 +6,7 @@ import json
 import re
 import tomllib
 from collections.abc import Iterable, Mapping
+from functools import cache
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, cast
@@ -38,8 +39,13 @@ WITHOUT_BODY = (101, 304)
 HEADERS = {"If-Match": "ETag", "Session-Token": "Session-Token"}
 """An operation that accepts the request header responds with the corresponding header."""
 A_PROBLEM = {problems.CONTENT_TYPE: {"schema": PROBLEM}}
-EXAMPLES = tomllib.loads(Path(__file__).with_name("openapi_examples.toml").read_text("utf-8"))
 MANUAL_LINK = re.compile(r"\[([^]]+)\]\((?:\.\./\w+/)?[\w.#-]+\)")
+
+
+@cache
+def load_examples() -> dict[str, Any]:
+    """Return the example parameters, request and response, by the name of their operation."""
+    return tomllib.loads(Path(__file__).with_name("openapi_examples.toml").read_text("utf-8"))
 
 
 def document(operations: Iterable[Operation], version: str) -> dict[str, Any]:
@@ -110,7 +116,7 @@ def _description(operation: Operation) -> str:
 
 
 def _example(operation: Operation, part: str) -> dict[str, Any]:
-    text = EXAMPLES.get(operation.name, {}).get(part)
+    text = load_examples().get(operation.name, {}).get(part)
     return {"example": json.loads(text)} if text else {}
 
 
@@ -145,7 +151,7 @@ def _response(operation: Operation, status: int) -> dict[str, Any]:
 
 def _parameters(operation: Operation) -> list[Mapping[str, Any]]:
     fields = (one for one in operation.fields if one.where in ("path", "query", "header"))
-    examples = EXAMPLES.get(operation.name, {}).get("parameters", {})
+    examples = load_examples().get(operation.name, {}).get("parameters", {})
     rows = [
         *(_parameter(operation, one) for one in fields),
         *([TIMEOUT] if operation.waits else []),

@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 import re
+import tomllib
 from collections.abc import Callable
 
-from quorate.hosts.admin.metrics import DESCRIPTIONS
 from quorate.hosts.api import table
 from quorate.hosts.api.operation import Operation
 from quorate.hosts.cli.parser import build
@@ -82,7 +82,8 @@ def command_page(text: str) -> str:
 def metrics_page(text: str) -> str:
     """Replace everything after the introduction."""
     text = text.partition("\n## ")[0]
-    for title, metrics in DESCRIPTIONS.items():
+    descriptions = (ROOT / "hosts/admin/metric_descriptions.toml").read_text(encoding="utf-8")
+    for title, metrics in tomllib.loads(descriptions).items():
         text += f"\n## {title}\n\n| Metric | Description |\n| --- | --- |\n"
         text += "".join(_cells(f"`{name}`", _sentence(about)) for name, about in metrics.items())
     return text

@@ -10,7 +10,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 import quorate
-from quorate.hosts.admin.openapi import EXAMPLES, document
+from quorate.hosts.admin.openapi import document, load_examples
 from quorate.hosts.admin.server import OPERATIONS
 from quorate.hosts.api.fields import Object
 from quorate.hosts.api.operation import EVENTS, JSON, PARAMETER
@@ -204,7 +204,7 @@ async def test_the_examples_work_on_a_real_host() -> None:
         host.agents.register(Cart)
         await host.agents.ready(60)
         answers = {}
-        for name in EXAMPLES:
+        for name in load_examples():
             operation = next(one for one in OPERATIONS if one.name == name)
             path = operation.path.replace("+}", "}")
             documented = PAGE["paths"][path][operation.method.lower()]

@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 import subprocess
+import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 from urllib.error import HTTPError
@@ -18,7 +19,7 @@ import quorate
 from quorate.core.wire.port_allocator import free_addresses
 from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin import metric_names
-from quorate.hosts.admin.metrics import HELP, SCRAPER
+from quorate.hosts.admin.metrics import SCRAPER, help_texts
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -101,9 +102,9 @@ def test_current_names_keep_the_conventions(scraped):
 
 def test_every_metric_has_a_description(scraped):
     shown = dict(re.findall(r"^# HELP (quorate_\w+) (.*)", "".join(scraped["current"]), re.M))
-    assert shown.keys() - HELP.keys() == set(), "add them to metric_descriptions.toml"
+    assert shown.keys() - help_texts().keys() == set(), "add them to metric_descriptions.toml"
     assert len(shown) > 300
-    assert all(text == HELP[name] != name.replace("_", " ") for name, text in shown.items())
+    assert all(text == help_texts()[name] != name.replace("_", " ") for name, text in shown.items())
 
 
 def test_a_scraper_gets_every_name_of_the_last_release(scraped):
@@ -157,3 +158,9 @@ def test_the_manual_lists_every_alert():
     alerts = re.findall(r"alert: (\w+)", (EXAMPLES / "alerts.yml").read_text())
     manual = (ROOT / "docs/reference/monitoring.md").read_text()
     assert re.findall(r"`(Quorate\w+)`", manual.partition("\n## Alerts\n")[2]) == alerts
+
+
+def test_importing_the_api_parses_no_toml():
+    modules = "quorate.hosts.admin.metrics, quorate.hosts.admin.openapi"
+    program = f"import tomllib; del tomllib.loads; import {modules}"
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
