@@ -49,7 +49,10 @@ _COUNTS: Final = {
     "wire": "accept_errors bytes_in bytes_out evicted frames_in frames_out links_connects "
     "malformed messages_in refused unsent_messages heard_bytes heard_connections heard_reads",
 }
-COUNTS: Final = frozenset(
+_MOVE_REASONS: Final = ("draining", "quota", "hot", "uneven")
+MOVES: Final = frozenset(f"quorate_agents_placing_balancer_moved_{why}" for why in _MOVE_REASONS)
+"""Former names that were released under `?names=current`, which must therefore keep them."""
+COUNTS: Final = MOVES | frozenset(
     f"quorate_{part}_{word}" for part, words in _COUNTS.items() for word in words.split()
 )
 """Counters whose released key in `statistics()` does not end in `_total`."""

@@ -146,12 +146,11 @@ def _former(
     statistics: Mapping[str, Any], samples: Iterable[Sample], host: str, names: str | None
 ) -> list[Metric]:
     """Return the families under former names that `names` asks for and `samples` lacks."""
-    if names == "current":
-        return []
     there = {name for name, _, _ in samples}
     former = [one for one in metric_names.former(statistics) if one[0] not in there]
     if names != "all":
-        former = [one for one in former if one[0] in metric_names.COUNTS]
+        wanted = metric_names.MOVES if names == "current" else metric_names.COUNTS
+        former = [one for one in former if one[0] in wanted]
     return _families(former, host, former=True)
 
 
@@ -207,7 +206,7 @@ def _families(samples: Iterable[Sample], host: str, *, former: bool = False) -> 
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             text = help_texts().get(name) or name.replace("_", " ")
             if former:
-                kind, text = UnknownMetricFamily, "A former name; ?names=current omits it"
+                kind, text = UnknownMetricFamily, "A former name, kept for existing dashboards"
             family = gathered[name] = kind(name, text, labels=names)
         cast("GaugeMetricFamily", family).add_metric([host, *(text for _, text in labels)], value)
     return list(gathered.values())

@@ -49,6 +49,19 @@ def types(texts):
     return dict(re.findall(r"^# TYPE (\w+) (\w+)", "".join(texts), flags=re.MULTILINE))
 
 
+def report_balancer_moves(host):
+    """Add the counters that appear only after the balancer has moved an agent."""
+    original = host.statistics
+
+    def statistics():
+        values = original()
+        moved = values["agents"]["placing"]["balancer"]["moved"]
+        moved.update(draining=1, quota=1, hot=1, uneven=1)
+        return values
+
+    host.statistics = statistics
+
+
 async def scrape_busy_hosts(folder):
     peers = dict(zip("abc", free_addresses(3), strict=True))
     patient = {"timeout_s": 120, "leader_wait_s": 120, "agent_lease_s": 60}
@@ -69,6 +82,7 @@ async def scrape_busy_hosts(folder):
         await a.queue("ocr").put(1, retry=20)
         await a.snapshot()
         a.cache("prices")
+        report_balancer_moves(a)
         with pytest.raises(HTTPError, match="400"):
             await asyncio.to_thread(get, a, "?names=old", {})
         texts = {way: [] for way in WAYS}
@@ -93,7 +107,7 @@ def test_current_names_keep_the_conventions(scraped):
     found = types(scraped["current"])
     assert not [name for name in found if {"s", "ms", "mb", "a", "b", "c"} & set(name.split("_"))]
     assert all(name.endswith("_total") == (kind == "counter") for name, kind in found.items())
-    assert "untyped" not in found.values()
+    assert {name for name, kind in found.items() if kind == "untyped"} == metric_names.MOVES
     counts = metric_names.COUNTS - {"quorate_wire_refused"}
     assert not {f"{name}_total" for name in counts} - found.keys()
     for what in ("commit", "sync", "read", "ask"):
@@ -102,6 +116,7 @@ def test_current_names_keep_the_conventions(scraped):
 
 def test_every_metric_has_a_description(scraped):
     shown = dict(re.findall(r"^# HELP (quorate_\w+) (.*)", "".join(scraped["current"]), re.M))
+    shown = {name: text for name, text in shown.items() if name not in metric_names.MOVES}
     assert shown.keys() - help_texts().keys() == set(), "add them to metric_descriptions.toml"
     assert len(shown) > 300
     assert all(text == help_texts()[name] != name.replace("_", " ") for name, text in shown.items())
@@ -112,6 +127,14 @@ def test_a_scraper_gets_every_name_of_the_last_release(scraped):
     assert "quorate_agents_health_loop_lag_s" in types(scraped["scraper"])
     assert "quorate_agents_health_loop_lag_s" not in types(scraped["plain"])
     assert types(scraped["plain"])["quorate_wire_bytes_in"] == "untyped"
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_the_moves_of_the_balancer_are_counters_and_keep_their_released_names(scraped, way):
+    kinds = types(scraped[way])
+    for reason in ("draining", "quota", "hot", "uneven"):
+        name = f"quorate_agents_placing_balancer_moved_{reason}"
+        assert (kinds[name], kinds[f"{name}_total"]) == ("untyped", "counter")
 
 
 def test_things_are_labels_and_units_are_converted():
