@@ -20,13 +20,13 @@ x-service: &service
 services:
   a:
     <<: *service
-    environment: {<<: *environment, HOST_ID: a, ADVERTISE: "a:7400"}
+    environment: {<<: *environment, HOST_ID: a}
     ports: ["127.0.0.1:8081:8080"]
   b:
     <<: *service
-    environment: {<<: *environment, HOST_ID: b, ADVERTISE: "b:7400"}
+    environment: {<<: *environment, HOST_ID: b}
     ports: ["127.0.0.1:8082:8080"]
   c:
     <<: *service
-    environment: {<<: *environment, HOST_ID: c, ADVERTISE: "c:7400"}
+    environment: {<<: *environment, HOST_ID: c}
     ports: ["127.0.0.1:8083:8080"]
