@@ -423,20 +423,33 @@ async def send(call: Call, request: Send) -> Id:
     return Id(request.id)
 
 
+class CancelledRun(Id):
+    already_ended: bool
+
+
+def _show_cancelled(body: Any, args: object) -> str:
+    ended = "has already ended; only its failed undos, if any, are retried"
+    return f"{body['id']} {ended if body.get('already_ended') else 'is being cancelled'}"
+
+
 @Operation(
     "runs.cancel",
     f"POST {RUN}/cancel",
     python="Run.cancel",
     client="run.cancel",
-    command=Command("run cancel", "id", show="{id} is being cancelled"),
+    command=Command("run cancel", "id", show=_show_cancelled),
 )
-async def cancel(call: Call, request: OneRun) -> Id:
+async def cancel(call: Call, request: OneRun) -> CancelledRun:
     """Cancel a run and undo its steps.
 
-    If the run has already ended, only its failed undos are retried.
+    If the run has already ended, `already_ended` is true and only its failed undos are retried.
     """
-    await (await find(call, request)).cancel(**call.change)
-    return Id(request.id)
+    run, once = await find(call, request), call.host.runtime.group.once
+    ended = run.status in ("done", "failed", "cancelled")
+    if call.request_id is not None:  # A repeated request gets the first response.
+        ended = await once.first(f"run.cancel\0{run.id}", call.request_id, ended, call.timeout)
+    await run.cancel(**call.change)
+    return CancelledRun(run.id, ended)
 
 
 class RetryRun(OneRun):
@@ -448,7 +461,7 @@ class RetryRun(OneRun):
     f"POST {RUN}/retry",
     python="Run.retry",
     client="run.retry",
-    command=Command("run retry", "id step? --request-id", show="{id} is being retried"),
+    command=Command("run retry", "id step? --request-id", show="{id} has resumed"),
 )
 async def retry(call: Call, request: RetryRun) -> Id:
     """Retry a run.
@@ -628,7 +641,7 @@ class OneSchedule(Struct):
     f"DELETE {SCHEDULE}",
     python="Runs.forget",
     client="runs.forget",
-    command=Command("run forget", "name", show="{name} is deleted"),
+    command=Command("run forget", "name", show="{name} is deleted, if it existed"),
 )
 async def forget(call: Call, request: OneSchedule) -> Named:
     """Delete a schedule.

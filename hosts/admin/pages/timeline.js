@@ -67,7 +67,7 @@ function oneRun(run) {
         : run.status != "done" && order("Cancel", {
           id: "cancel", where: path`runs/${run.id}/cancel`,
           question: `Cancel the run ${run.id} and undo its steps?`,
-          done: () => `The run ${run.id} is being cancelled.`,
+          done: body => `The run ${run.id} ${body.already_ended ? "has already ended" : "is being cancelled"}.`,
         })),
   ];
 }

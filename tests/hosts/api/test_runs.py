@@ -93,3 +93,24 @@ async def test_parents_and_children_are_linked(
         assert found["children"] == found["entries"][0]["children"] == [child]
         (listed,) = await client.runs.list(child)
         assert listed.describe()["parent"] == "bundle"
+
+
+async def test_commands_claim_no_effect_that_did_not_happen(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    async def output(command: str) -> str:
+        assert await shell.run(*command.split()) == 0
+        return shell.out
+
+    gate = await host.agents.start(Gate, "gate")
+    run = await host.runs.start(gate.wait(), request_id="r")
+    assert await output("run cancel r") == "r is being cancelled\n"
+    with pytest.raises(quorate.Cancelled):
+        await run
+    assert "r has already ended" in await output("run cancel r")
+    assert await output("run retry r") == "r has resumed\n"
+    await run.send("go")
+    await run
+    assert "r has already ended" in await output("run cancel r")
+    for command in ("run forget missing", "queue delete missing"):
+        assert await output(command) == "missing is deleted, if it existed\n"
