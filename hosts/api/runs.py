@@ -86,6 +86,7 @@ class Run(Struct):
     error_type: str | UnsetType | None = UNSET
     parent: Annotated[str | None, Meta(description="The run whose child it is")] | UnsetType = UNSET
     children: Annotated[list[str], Meta(description="Up to 100 child runs")] | UnsetType = UNSET
+    warning: Annotated[str | None, Meta(description="Why it needs attention")] | UnsetType = UNSET
     answer: Value = UNSET
     answer_note: Annotated[str, Meta(description="A chat's finish reason")] | UnsetType = UNSET
 
@@ -252,8 +253,9 @@ class StartRun(MethodCall):
 async def start(call: Call, request: StartRun) -> Id:
     """Start a run.
 
-    The method must be durable. Start the agent first, because the response is 202 even if it does
-    not exist. The `Idempotency-Key` becomes the run ID.
+    The method must be durable. If the agent does not exist, the run has a `warning`, and fails
+    unless the agent starts within 30 s. The `Idempotency-Key` becomes the run ID. Reusing it with
+    other arguments returns 422 within an hour of the first request, and otherwise the first run.
     """
     unsent, delay = _unsent(call, request), request.delay or 0
     run: handles.Run[Any] = await call.host.runs.start(
@@ -315,7 +317,6 @@ class Timeline(Run, kw_only=True):
     args_cut: bool
     answer_cut: bool
     delayed_until: Annotated[Time | None, Meta(description="When a delayed run will begin")]
-    warning: Annotated[str | None, Meta(description="Names a step whose arguments have changed")]
     traceback: str | None
     generation: int
     host: Annotated[str | None, Meta(description="The host that reported the work in progress")]

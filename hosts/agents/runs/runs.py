@@ -151,6 +151,7 @@ class Runs(PublicApi):
         """Start a run of a durable method, without waiting for its result.
 
         If the agent does not exist and the proxy knows its class, the agent is started first.
+        Without the class, the run waits 30 s for the agent and then fails.
 
         Args:
             call: A call on a proxy that has not been awaited, such as `writer.report("tea")`.
@@ -160,7 +161,8 @@ class Runs(PublicApi):
                 others wait, and begin in the order of their starts.
             key_limit: That number. Defaults to the method's `@quorate.durable(key_limit=...)`.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
-            request_id: The ID of the run. Repeating it returns the same run. Random by default.
+            request_id: The ID of the run. Random by default. Repeating it returns the first run,
+                even if the arguments differ.
             retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
                 one request ID.
 

@@ -114,3 +114,19 @@ async def test_commands_claim_no_effect_that_did_not_happen(
     assert "r has already ended" in await output("run cancel r")
     for command in ("run forget missing", "queue delete missing"):
         assert await output(command) == "missing is deleted, if it existed\n"
+
+
+async def test_a_run_names_the_missing_agent_that_it_waits_for(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    assert await shell.run("run", "start", "gate", "wait", "--request-id", "early") == 0
+    for command in ("get", "list", "timeline"):
+        assert await shell.run("run", command, "early") == 0
+        assert "agent 'gate' does not exist" in shell.out
+    await host.agents.start(Gate, "gate")
+    run = host.runs.get("early")
+    assert run.describe()["warning"] is None
+    await run.send("go")
+    await run
+    await host.agents.stop("gate")
+    assert run.describe()["warning"] is None
