@@ -89,7 +89,7 @@ def test_the_tests_of_a_page_pass(tmp_path: Path, page: Path) -> None:
 def test_every_block_of_the_manual_is_of_a_kind_that_runs() -> None:
     """JSON blocks must parse. Text blocks show the output of a command or a log.
 
-    Console blocks have commands that need a deployment, which the tests cannot type.
+    `tests/live/test_console_blocks.py` types the console blocks that need no deployment.
     """
     kinds = {"python", "sh", "console", "json", "toml", "text", "yaml", "mermaid", ""}
     for page in PAGES[1:]:
