@@ -41,8 +41,7 @@ from quorate.hosts.api.health import Scrape
 if TYPE_CHECKING:
     from quorate.hosts.host import Host
 
-Counts = Callable[[], Mapping[str, Any]]
-COUNTS: web.AppKey[Counts] = web.AppKey("counts")
+COUNTS: web.AppKey[Callable[[], Mapping[str, Any]]] = web.AppKey("counts")
 """The API's own counters: connections, write requests and refusals."""
 
 SCRAPER = "X-Prometheus-Scrape-Timeout-Seconds"

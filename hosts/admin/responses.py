@@ -41,10 +41,6 @@ def refuse(problem: Mapping[str, Any], headers: Mapping[str, str] | None = None)
     more = dict(headers or {})
     if problem["status"] == 503:
         more.setdefault("Retry-After", str(math.ceil(problem.get("retry_after") or RETRY_AFTER_S)))
-    return web.Response(
-        body=encoded(problem),
-        charset="utf-8",
-        status=problem["status"],
-        headers=more,
-        content_type=CONTENT_TYPE,
-    )
+    response = ok(problem, status=problem["status"], headers=more)
+    response.content_type = CONTENT_TYPE
+    return response
