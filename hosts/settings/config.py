@@ -59,138 +59,132 @@ class Settings(PublicApi):
     Pass them as keywords to `Host`, `Host.open` or `Cluster.local`, and read them from
     `host.settings`. A name that ends in `_s` is in seconds. An invalid value or combination raises
     `ConfigError`.
+
+    Attributes:
+        cluster: The name of the cluster. Hosts of different clusters reject each other.
+        listen: The "address:port" on which the host listens for peers. With port 0, the system
+            picks a port.
+        advertise: The "address:port" that peers dial, if the host listens on a wildcard address
+            (`0.0.0.0`, `::`) or is behind NAT. Port 0 means the listening port.
+        peers: The initial hosts of the cluster, including this one, as ID -> "address:port". If it
+            is empty, the host forms a cluster of one. "dns:name:port" discovers the hosts through
+            DNS.
+        founders: With DNS discovery, a new cluster is bootstrapped when exactly this many hosts are
+            found.
+        join: Wait to be added to a running cluster, and never bootstrap a new one.
+        found: Bootstrap a new cluster without the hosts in `peers` that do not answer. If one of
+            those has data of the cluster, the result is two clusters whose hosts reject each other.
+        restored: The data folder was put back from a volume snapshot or a disk image, which the
+            host cannot detect. It has no vote until it has caught up. Set it for one start only.
+        dial: Addresses to dial instead of the members' own, by peer ID, for example those of
+            proxies.
+        secret: The shared secret that authenticates the hosts of a development cluster on loopback.
+        tls: The certificate, key and authority for mutual TLS between hosts.
+        admin: The "address:port" on which the admin API listens. None disables the API.
+        admin_token: The bearer token of the admin API. A token is required unless the API listens
+            on loopback.
+        admin_tokens: A bearer token for each role: `read`, `operate` and `admin`. `admin_token` has
+            the last role.
+        admin_tls: The certificate and key of the admin API. If they are set, the API serves only
+            HTTPS.
+        admin_connections_max: The maximum number of open connections to the admin API,
+            authenticated or not. The API also uses at most two fifths of the process's file
+            descriptor limit.
+        audit_data_writes: Whether the audit log also records ordinary writes, such as puts, calls
+            and jobs.
+        standstill_max_s: How long the event loop may stall before other hosts take over this host's
+            leadership and agents. With 0, they take over as soon as they miss its heartbeats.
+        timeout_s: The default timeout of calls.
+        leader_wait_s: Calls fail with `NoLeader` or `NoQuorum` once no leader has been known for
+            this long.
+        stop_timeout_s: The time limit for releasing leases and handing over the leadership when the
+            host stops.
+        client_grace_s: How long the open calls of clients may take to finish before the host stops
+            or leaves.
+        session_lease_s: The TTL of the host's session lease. Its registrations and locks expire
+            with that lease, unless they have their own.
+        heartbeat_s: The interval between the leader's heartbeats.
+        election_min_s: The shortest election timeout.
+        election_max_s: The longest election timeout. Raise both limits on high-latency networks.
+        digest_interval_s: How often the hosts compare digests of their replicated state.
+        digest_grace_s: How long digests may differ, with no majority for one state, before the
+            hosts that see the difference stop serving.
+        command_version_max: The newest command version to which the cluster switches by itself. Set
+            it to the cluster's version before an upgrade, so that you can roll back until you
+            finalize the upgrade.
+        clock_drift_max_ms: Updates from a host are rejected while its clock is ahead by more than
+            this many milliseconds.
+        store_dead_after_s: How long a host may be unreachable before its store keys are reassigned
+            to other hosts.
+        agents: The agent classes that this host runs, as "module:Class". The program can register
+            more. "*" lets users of the admin API import and run any class.
+        agent_lease_s: The TTL of the lease under which this host runs agents. Its agents fail over
+            this long after it dies.
+        labels: Labels of this host, which the `needs=` option of an agent can require.
+        capacity: The resources that this host offers to agents: `memory_mb`, `cpu`, `slots`, or any
+            other name used in `resources=`. `memory_mb` and `cpu` are measured if they are omitted.
+        drain_timeout_s: The time limit for moving agents to other hosts when this host stops.
+        calls_pending_max: The maximum number of agent calls from this host that can wait for an
+            answer at once.
+        inflight_ops_max: The maximum number of commands in flight to the Raft group.
+        waiting_ops_max: The maximum number of commands queued behind those in flight. Further ones
+            are rejected.
+        log_map_bytes_max: The maximum size of the Raft log file. Values below 32 MiB are raised to
+            32 MiB. Writes wait while the log frees space, so a small file reduces throughput.
+        tune_interpreter: Tune the garbage collector and the thread switch interval for a process
+            that runs only a host. The change affects the whole process and is permanent.
     """
 
     _quorate_hidden = "listed_peers peers_name"
 
     cluster: str = "quorate"
-    """The name of the cluster. Hosts of different clusters reject each other."""
     listen: str = "127.0.0.1:0"
-    """The "address:port" on which the host listens for peers.
-
-    With port 0, the system picks a port.
-    """
     advertise: str | None = None
-    """The "address:port" that peers dial, if the host listens on a wildcard address (`0.0.0.0`,
-    `::`) or is behind NAT. Port 0 means the listening port.
-    """
     peers: Mapping[str, str] | str = field(default_factory=dict[str, str])
-    """The initial hosts of the cluster, including this one, as ID -> "address:port". If it is
-    empty, the host forms a cluster of one. "dns:name:port" discovers the hosts through DNS.
-    """
     founders: int = 3
-    """With DNS discovery, a new cluster is bootstrapped when exactly this many hosts are found."""
     join: bool = False
-    """Wait to be added to a running cluster, and never bootstrap a new one."""
     found: bool = False
-    """Bootstrap a new cluster without the hosts in `peers` that do not answer. If one of those has
-    data of the cluster, the result is two clusters whose hosts reject each other.
-    """
     restored: bool = False
-    """The data folder was put back from a volume snapshot or a disk image, which the host cannot
-    detect. It has no vote until it has caught up. Set it for one start only."""
     dial: Mapping[str, str] = field(default_factory=dict[str, str])
-    """Addresses to dial instead of the members' own, by peer ID, for example those of proxies."""
     secret: str | None = field(default=None, repr=False)
-    """The shared secret that authenticates the hosts of a development cluster on loopback."""
     tls: TlsFiles | None = None
-    """The certificate, key and authority for mutual TLS between hosts."""
     admin: str | None = None
-    """The "address:port" on which the admin API listens. None disables the API."""
     admin_token: str | None = field(default=None, repr=False)
-    """The bearer token of the admin API. A token is required unless the API listens on loopback."""
     admin_tokens: Mapping[str, str] = field(default_factory=dict[str, str], repr=False)
-    """A bearer token for each role: `read`, `operate` and `admin`.
-
-    `admin_token` has the last role.
-    """
     admin_tls: TlsFiles | None = None
-    """The certificate and key of the admin API. If they are set, the API serves only HTTPS."""
     admin_connections_max: int = 1024
-    """The maximum number of open connections to the admin API, authenticated or not.
-
-    The API also uses at most two fifths of the process's file descriptor limit.
-    """
     audit_data_writes: bool = False
-    """Whether the audit log also records ordinary writes, such as puts, calls and jobs."""
 
     standstill_max_s: float = 5.0
-    """How long the event loop may stall before other hosts take over this host's leadership and
-    agents. With 0, they take over as soon as they miss its heartbeats.
-    """
 
     timeout_s: float = 5.0
-    """The default timeout of calls."""
     leader_wait_s: float = 3.0
-    """Calls fail with `NoLeader` or `NoQuorum` once no leader has been known for this long."""
     stop_timeout_s: float = 5.0
-    """The time limit for releasing leases and handing over the leadership when the host stops."""
     client_grace_s: float = 10.0
-    """How long the open calls of clients may take to finish before the host stops or leaves."""
     session_lease_s: float = 10.0
-    """The TTL of the host's session lease.
-
-    Its registrations and locks expire with that lease, unless they have their own.
-    """
 
     heartbeat_s: float = 0.15
-    """The interval between the leader's heartbeats."""
     election_min_s: float = 0.6
-    """The shortest election timeout."""
     election_max_s: float = 1.2
-    """The longest election timeout. Raise both limits on high-latency networks."""
     digest_interval_s: float = 1.0
-    """How often the hosts compare digests of their replicated state."""
     digest_grace_s: float = 5.0
-    """How long digests may differ, with no majority for one state, before the hosts that see the
-    difference stop serving.
-    """
 
     command_version_max: int | None = None
-    """The newest command version to which the cluster switches by itself. Set it to the cluster's
-    version before an upgrade, so that you can roll back until you finalize the upgrade.
-    """
 
     clock_drift_max_ms: int = 1000
-    """Updates from a host are rejected while its clock is ahead by more than this many
-    milliseconds.
-    """
     store_dead_after_s: float = 60.0
-    """How long a host may be unreachable before its store keys are reassigned to other hosts."""
 
     agents: Sequence[str] = ()
-    """The agent classes that this host runs, as "module:Class".
-
-    The program can register more. "*" lets users of the admin API import and run any class.
-    """
     agent_lease_s: float = 1.5
-    """The TTL of the lease under which this host runs agents.
-
-    Its agents fail over this long after it dies.
-    """
     labels: Mapping[str, str] = field(default_factory=dict[str, str])
-    """Labels of this host, which the `needs=` option of an agent can require."""
     capacity: Mapping[str, float] = field(default_factory=dict[str, float])
-    """The resources that this host offers to agents: `memory_mb`, `cpu`, `slots`, or any other name
-    used in `resources=`. `memory_mb` and `cpu` are measured if they are omitted.
-    """
     drain_timeout_s: float = 30.0
-    """The time limit for moving agents to other hosts when this host stops."""
     calls_pending_max: int = 65_536
-    """The maximum number of agent calls from this host that can wait for an answer at once."""
 
     inflight_ops_max: int = 4096
-    """The maximum number of commands in flight to the Raft group."""
     waiting_ops_max: int = 65_536
-    """The maximum number of commands queued behind those in flight. Further ones are rejected."""
     log_map_bytes_max: int = 64 * 1024**3
-    """The maximum size of the Raft log file. Values below 32 MiB are raised to 32 MiB. Writes wait
-    while the log frees space, so a small file reduces throughput.
-    """
     tune_interpreter: bool = False
-    """Tune the garbage collector and the thread switch interval for a process that runs only a
-    host. The change affects the whole process and is permanent.
-    """
 
     @property
     def listed_peers(self) -> Mapping[str, str]:

@@ -1,5 +1,6 @@
 """Completion and `help()` show the public API only, while every released name keeps working."""
 
+import dataclasses
 import pydoc
 import re
 import rlcompleter
@@ -33,6 +34,11 @@ def test_the_help_of_a_class_omits_only_its_internal_members(cls):
     shown = set(re.findall(r"(?m)^ \|  (?:async )?(\w+)(?:\(| = |$)", help_of(cls)))
     assert not shown & internal_names(cls)
     assert shown >= {member.name for member in members(cls) if hasattr(cls, member.name)}
+
+
+def test_the_help_of_the_settings_describes_every_field():
+    described = re.findall(r"(?m)^ \| {6}(\w+): \w", help_of(quorate.Settings))
+    assert described == [field.name for field in dataclasses.fields(quorate.Settings)]
 
 
 async def test_completion_offers_exactly_the_documented_members():
