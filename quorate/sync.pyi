@@ -22,6 +22,8 @@ from typing import (
     overload,
 )
 
+from typing_extensions import TypeForm
+
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import CacheOptions
 from quorate.consistency.cache.options import Level as Level_
@@ -146,7 +148,7 @@ class Client:
         self,
         name: str,
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         replicas: int | None = None,
         resolver: str | None = None,
         siblings_max: int = ...,
@@ -158,17 +160,14 @@ class Client:
         self,
         name: str,
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         ttl: float | None = None,
         messages_max: int | None = None,
         bytes_max: int | None = None,
     ) -> Topic[V]: ...
-    @overload
     def queue(
-        self, name: str, *, type: builtins.type[V], **options: Unpack[QueueOptions]
+        self, name: str, *, type: TypeForm[V] = ..., **options: Unpack[QueueOptions]
     ) -> Queue[V]: ...
-    @overload
-    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
     def pipeline(
         self, name: str, *stages: Stage | Callable[[Any], Any], **options: Unpack[QueueOptions]
     ) -> Queue[Any]: ...
@@ -211,7 +210,7 @@ class Host(Client):
     @classmethod
     def open(
         cls, data: str | Path, *, host_id: str | None = None, **settings: Unpack[HostSettings]
-    ) -> Host: ...
+    ) -> Self: ...
     def start(self) -> None: ...
     def check(self) -> None: ...
     def ready(self, timeout: float = 10.0) -> None: ...
@@ -251,7 +250,7 @@ class Host(Client):
         self,
         name: str,
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         replicas: int | None = None,
         resolver: str | None = None,
         merge: Callable[[builtins.list[Any]], Any] | None = None,
@@ -325,8 +324,9 @@ class KV:
     def update(
         self,
         key: str,
-        fn: Callable[[Any], Any],
+        fn: Callable[[V], V],
         *,
+        type: TypeForm[V] = ...,
         default: Any = None,
         ttl: float | None = None,
         timeout: float | None = None,
@@ -353,14 +353,14 @@ class KV:
     ) -> TxnResult: ...
     @overload
     def get(
-        self, key: str, *, type: builtins.type[_T], level: Level = ..., timeout: float | None = None
+        self, key: str, *, type: TypeForm[_T], level: Level = ..., timeout: float | None = None
     ) -> _T | None: ...
     @overload
     def get(
         self,
         key: str,
         *,
-        type: builtins.type[_T],
+        type: TypeForm[_T],
         default: D,
         level: Level = ...,
         timeout: float | None = None,
@@ -378,7 +378,7 @@ class KV:
         self,
         keys: Iterable[str],
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         level: Level = "linearizable",
         timeout: float | None = None,
     ) -> dict[str, V]: ...
@@ -396,16 +396,12 @@ class KV:
         self,
         prefix: str = "",
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]: ...
     def follow(
-        self,
-        prefix: str = "",
-        *,
-        type: builtins.type[V] | None = None,
-        timeout: float | None = None,
+        self, prefix: str = "", *, type: TypeForm[V] = ..., timeout: float | None = None
     ) -> Followed[V]: ...
 
 class Registry:
@@ -469,7 +465,7 @@ class Registry:
         self,
         prefix: str = "",
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]: ...
@@ -559,12 +555,9 @@ class Agents:
     def get(self, cls: str, name: str, **start: Unpack[Start]) -> Any: ...
     @property
     def runs(self) -> Runs: ...
-    @overload
     def queue(
-        self, name: str, *, type: builtins.type[V], **options: Unpack[QueueOptions]
+        self, name: str, *, type: TypeForm[V] = ..., **options: Unpack[QueueOptions]
     ) -> Queue[V]: ...
-    @overload
-    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
     def pipeline(
         self, name: str, *stages: Stage | Callable[[Any], Any], **options: Unpack[QueueOptions]
     ) -> Queue[Any]: ...
@@ -610,7 +603,7 @@ class Agents:
         self,
         name: str,
         *,
-        type: builtins.type[V] | None = None,
+        type: TypeForm[V] = ...,
         ttl: float | None = None,
         messages_max: int | None = None,
         bytes_max: int | None = None,
@@ -711,7 +704,7 @@ class Election:
     def holders(
         self, *, level: Level = "linearizable", timeout: float | None = None
     ) -> builtins.list[Holder]: ...
-    def watch(self) -> _Stream[Leader]: ...
+    def watch(self, *, type: TypeForm[V] = ...) -> _Stream[Leader[V]]: ...
     def observe(self) -> _Stream[Leader]: ...
 
 class Limit:
@@ -777,12 +770,10 @@ class Store(Generic[V]):
     @overload
     def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
     @overload
-    def get(
-        self, key: str, *, type: builtins.type[_T], **options: Unpack[ReadOptions]
-    ) -> _T | None: ...
+    def get(self, key: str, *, type: TypeForm[_T], **options: Unpack[ReadOptions]) -> _T | None: ...
     @overload
     def get(
-        self, key: str, *, type: builtins.type[_T], default: D, **options: Unpack[ReadOptions]
+        self, key: str, *, type: TypeForm[_T], default: D, **options: Unpack[ReadOptions]
     ) -> _T | D: ...
     def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]: ...
     def siblings(self, key: str, **options: Unpack[ReadOptions]) -> builtins.list[V]: ...
@@ -935,7 +926,7 @@ class Cache:
     def get_or_compute(
         self,
         key: str,
-        fn: Callable[[], _T] | Callable[[], _T],
+        fn: Callable[[], _T],
         *,
         ttl: float | None = None,
         timeout: float | None = None,
@@ -1134,10 +1125,11 @@ class EventLog:
         self,
         from_: Place = None,
         *,
+        type: TypeForm[V] = ...,
         after: Place = None,
         level: ReadLevel | None = None,
         session: Any = None,
-    ) -> Iterator[Event_]: ...
+    ) -> Iterator[Event_[V]]: ...
     def rebuild(
         self,
         fold: FoldFunction,

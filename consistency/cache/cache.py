@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar, Unpack, cast
+from typing import Any, TypeAlias, TypeVar, Unpack, cast
 
 from quorate.consistency.cache import options as cache_options
 from quorate.consistency.cache.cache_commands import Applied, CacheCommands
@@ -43,6 +43,8 @@ from quorate.core.tasks import end_tasks, shield
 from quorate.core.typed import D, results
 
 T = TypeVar("T")
+MaybeAwaitable: TypeAlias = "Awaitable[MaybeAwaitable[T]] | T"
+"""Recursive, because mypy cannot infer `T` from an awaitable for `Awaitable[T] | T`."""
 ENDING_S = 1.0
 """Seconds to wait for a background refresh to end when the host stops."""
 
@@ -113,7 +115,7 @@ class Cache(PublicApi):
     async def get_or_compute(
         self,
         key: str,
-        fn: Callable[[], Awaitable[T]] | Callable[[], T],
+        fn: Callable[[], MaybeAwaitable[T]],
         *,
         ttl: float | None = None,
         timeout: float | None = None,

@@ -12,11 +12,12 @@ receives. A version of a log maps each strand to the number of its last included
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, Generic, NamedTuple, cast
 
 from quorate.core import value_checks
 from quorate.core.codec import show_parts
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
+from quorate.core.typed import V
 
 FORMAT: Final = 1
 STRONG: Final = "strong"
@@ -32,7 +33,7 @@ class VersionConflict(CompareFailed):
     """The log is not at `expected_version`. Nothing was appended."""
 
 
-class Event(NamedTuple):
+class Event(NamedTuple, Generic[V]):
     """An event in an `EventLog`.
 
     Attributes:
@@ -52,7 +53,7 @@ class Event(NamedTuple):
     """The host that appended the event."""
     actor: int
     """The writer ID of that host."""
-    value: Any
+    value: V
     """The appended value, or an `Unreadable` instance if this host cannot decode it."""
     correlation_id: str | None
     by: str | None

@@ -19,7 +19,9 @@ from quorate.consistency.store.levels import PlainLevel, ReadLevel
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
 from quorate.core.errors import Stopped, UsageError
+from quorate.core.group.watch import as_type
 from quorate.core.retry import Retry
+from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 
 READ_EVENTS_MAX = 10_000
 SNAPSHOT_EVERY_EVENTS = 100
@@ -65,6 +67,11 @@ class AppendReceipt(NamedTuple):
     def token(self) -> bytes | None:
         """A session token that covers the event. None for strong and repeated appends."""
         return None if self.make_token is None else self.make_token()
+
+
+def _converted(event: Event, kind: type[V]) -> Event[V]:
+    position = f"{event.log}/{event.strand}/{event.number}"
+    return event._replace(value=as_type(event.value, kind, position))
 
 
 class LogParts:
@@ -317,14 +324,15 @@ class EventLog:
             version[event.strand] = max(event.number, version.get(event.strand, 0))
         return version
 
-    async def watch(
+    def watch(
         self,
         from_: Place = None,
         *,
+        type: TypeForm[V] = UNTYPED,
         after: Place = None,
         level: ReadLevel | None = None,
         session: Any = None,
-    ) -> AsyncGenerator[Event]:
+    ) -> AsyncGenerator[Event[V]]:
         """Iterate over events, and wait for new ones.
 
         Each event is delivered once. A late event is delivered when it arrives, even if events with
@@ -333,17 +341,25 @@ class EventLog:
         Args:
             from_: The first position to include, as for `read`. By default, only new events are
                 delivered.
+            type: The type to convert each value to.
             after: Instead of `from_`, resume after this version. See `version_of`.
             level: The read level, as for `read`.
             session: The session to read in.
 
-        Yields:
-            Each event.
+        Returns:
+            An async generator of the events.
 
         Raises:
+            WrongType: A value does not match `type`. This ends the watch.
+            Unreadable: With `type`, this host cannot decode a value. This ends the watch.
             Stopped: The host has stopped.
             Unavailable: The read level could not be satisfied.
         """
+        return self._watch(from_, after, level, session, check_type(type))
+
+    async def _watch(
+        self, from_: Place, after: Place, level: ReadLevel | None, session: Any, kind: Any
+    ) -> AsyncGenerator[Event]:
         how = self._how(level, session, None)
         if after is not None:
             seen = self._version(after, how)
@@ -362,7 +378,7 @@ class EventLog:
                         seen[event.strand] = event.number
                         self._saw(event)
                         if counts:
-                            yield event
+                            yield event if kind is None else _converted(event, kind)
                 await self._wait(notification, length)
 
     # --- rebuilding ------------------------------------------------------------------------------

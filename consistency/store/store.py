@@ -37,7 +37,7 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
-from quorate.core.typed import D, V
+from quorate.core.typed import D, TypeForm, V
 from quorate.core.value_checks import check_text
 
 T = TypeVar("T")
@@ -311,16 +311,18 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     @overload
     async def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
     @overload
-    async def get(self, key: str, *, type: type[T], **options: Unpack[ReadOptions]) -> T | None: ...
+    async def get(
+        self, key: str, *, type: TypeForm[T], **options: Unpack[ReadOptions]
+    ) -> T | None: ...
     @overload
     async def get(
-        self, key: str, *, type: type[T], default: D, **options: Unpack[ReadOptions]
+        self, key: str, *, type: TypeForm[T], default: D, **options: Unpack[ReadOptions]
     ) -> T | D: ...
     async def get(
         self,
         key: str,
         *,
-        type: type[Any] | None = None,
+        type: Any = None,
         default: Any = None,
         **options: Unpack[ReadOptions],
     ) -> Any:
@@ -344,6 +346,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             Unavailable: A linearizable read could not reach a majority.
         """
         if type is not None:
+            typed.check_type(type)
             found = await self.get(key, default=typed.MISSING, **options)
             if found is typed.MISSING:
                 return default

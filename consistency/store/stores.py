@@ -58,7 +58,7 @@ class HostStores:
         self,
         name: str,
         *,
-        type: type[Any] | None = None,
+        type: Any = None,
         replicas: int | None = None,
         resolver: str | None = None,
         merge: Callable[[list[Any]], Any] | None = None,

@@ -18,7 +18,7 @@ class TypedStore(Store[Any]):
 
     def __init__(self, untyped: Store, kind: type[Any]) -> None:
         vars(self).update(vars(untyped))  # works for both a host's store and a client's
-        self._kind, self._untyped = kind, untyped
+        self._kind, self._untyped = typed.check_type(kind), untyped
         self.events = self._untyped.events  # event log rows do not have the store's type
 
     def _made(self, key: str, value: Any) -> Any:
@@ -47,7 +47,7 @@ class TypedStore(Store[Any]):
         return await super().update(key, change, default=typed.MISSING, **options)
 
     async def get(self, key: str, **options: Any) -> Any:
-        kind: type[Any] = options.pop("type", None) or self._kind
+        kind: type[Any] = typed.check_type(options.pop("type", None)) or self._kind
         return await self._untyped.get(key, type=kind, **options)
 
     async def get_entry(self, key: str, **options: Any) -> Entry:

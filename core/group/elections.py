@@ -7,7 +7,7 @@ intermediate ones. The group's event history has them all.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import Any, NamedTuple, Unpack
+from typing import Any, Generic, NamedTuple, Unpack
 
 from quorate.core import codec
 from quorate.core.context_manager_errors import needs_async_with
@@ -18,12 +18,14 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv import Level
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import proclaimed
+from quorate.core.group.watch import as_type
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
+from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 
 
-class Leader(NamedTuple):
+class Leader(NamedTuple, Generic[V]):
     """The leader of an election. Without a leader, `term` is 0 and `value` is None.
 
     Attributes:
@@ -32,15 +34,17 @@ class Leader(NamedTuple):
     """
 
     term: int
-    value: Any
+    value: V | None
     candidates: int
     """The number of other candidates that are waiting."""
 
 
-def leader_of(name: str, record: ElectionRecord | None) -> Leader:
+def leader_of(name: str, record: ElectionRecord | None, kind: Any = None) -> Leader:
     if record is None:
         return Leader(0, None, 0)
     value = codec.show_value(record.value, "the leader of", name) if record.value else None
+    if value is not None and kind is not None:
+        value = as_type(value, kind, name)
     return Leader(record.term, value, len(record.candidates))
 
 
@@ -187,17 +191,22 @@ class Election:
         record = await self._group.read(level, timeout, Machine.election, self.name)
         return list(holding(record).values())
 
-    def watch(self) -> AsyncIterator[Leader]:
+    def watch(self, *, type: TypeForm[V] = UNTYPED) -> AsyncIterator[Leader[V]]:
         """Follow the election's leader.
+
+        Args:
+            type: The type to convert each leader's value to, unless that is None.
 
         Returns:
             An async iterator of the current leader, and then of each change of term or value. A
             slow reader gets only the latest leader.
 
         Raises:
+            WrongType: A value does not match `type`. Iterating again waits for the next change.
+            Unreadable: With `type`, this host cannot decode a value.
             Stopped: The host stopped during the iteration.
         """
-        return _Leaders(self._group, self.name)
+        return _Leaders(self._group, self.name, check_type(type))
 
     async def observe(self) -> AsyncIterator[Leader]:
         """Follow the election's leader as an async generator. Prefer `watch`, its synonym.
@@ -215,11 +224,11 @@ class Election:
 class _Leaders(AsyncIterator[Leader]):
     """The iterator of `watch`. Unlike a generator, it survives a wait that times out."""
 
-    def __init__(self, transport: GroupTransport, name: str) -> None:
-        self._transport, self._name = transport, name
+    def __init__(self, transport: GroupTransport, name: str, kind: Any) -> None:
+        self._transport, self._name, self._kind = transport, name, kind
         self._seen: tuple[int, bytes] | None = None
 
     async def __anext__(self) -> Leader:
         record = await self._transport.wait_elected(self._name, self._seen)
         self._seen = proclaimed(record)
-        return leader_of(self._name, record)
+        return leader_of(self._name, record, self._kind)

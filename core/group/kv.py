@@ -42,7 +42,7 @@ from quorate.core.machine.reads import check_key_count
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
-from quorate.core.typed import D, V
+from quorate.core.typed import UNTYPED, D, TypeForm, V
 from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
@@ -366,8 +366,9 @@ class KV:
     async def update(
         self,
         key: str,
-        fn: Callable[[Any], Any],
+        fn: Callable[[V], V],
         *,
+        type: TypeForm[V] = UNTYPED,
         default: Any = None,
         ttl: float | None = None,
         timeout: float | None = None,
@@ -382,6 +383,7 @@ class KV:
         Args:
             key: The key to update.
             fn: A plain (not async) function from the current value to the new one.
+            type: The type to convert the stored value to. The result of `fn` must match it too.
             default: The value that `fn` receives if the key does not exist.
             ttl: Seconds after which the key is deleted. Ignored if the key already has an expiry.
             timeout: Seconds for the whole update. Defaults to the host's `timeout_s`.
@@ -392,12 +394,14 @@ class KV:
             The write's log position and revision.
 
         Raises:
+            WrongType: The stored value or the result of `fn` does not match `type`.
             UsageError: `fn` is async, or its result cannot be encoded.
             NotCommitted: Other writers kept changing the key until the deadline.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
+        key, kind = check_text(key), typed.check_type(type)
         done = await change(
-            self._group, self._ns, check_text(key), fn, default, timeout, request_id, retry, ttl
+            self._group, self._ns, key, fn, default, timeout, request_id, retry, ttl, kind
         )
         return Receipt(*done[:3])
 
@@ -521,14 +525,14 @@ class KV:
 
     @overload
     async def get(
-        self, key: str, *, type: type[T], level: Level = ..., timeout: float | None = None
+        self, key: str, *, type: TypeForm[T], level: Level = ..., timeout: float | None = None
     ) -> T | None: ...
     @overload
     async def get(
         self,
         key: str,
         *,
-        type: type[T],
+        type: TypeForm[T],
         default: D,
         level: Level = ...,
         timeout: float | None = None,
@@ -545,7 +549,7 @@ class KV:
         self,
         key: str,
         *,
-        type: type[Any] | None = None,
+        type: Any = None,
         level: Level = "linearizable",
         default: Any = None,
         timeout: float | None = None,
@@ -567,6 +571,7 @@ class KV:
             Unreadable: This host cannot decode the value.
             Unavailable: The cluster did not answer in time.
         """
+        typed.check_type(type)
         row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
         if row is not None and row.value[:1] == MARK:
             row = await self._group.large.current_row(row, self._ns, timeout)
@@ -600,7 +605,7 @@ class KV:
         self,
         keys: Iterable[str],
         *,
-        type: type[V] | None = None,
+        type: TypeForm[V] = UNTYPED,
         level: Level = "linearizable",
         timeout: float | None = None,
     ) -> dict[str, V]:
@@ -622,13 +627,14 @@ class KV:
             Unreadable: This host cannot decode a value.
             Unavailable: The cluster did not answer in time.
         """
+        typed.check_type(type)
         group, args = self._group, (distinct(keys), self._ns)
         first_read = await group.read(level, timeout, Machine.kv_many, *args)
         _, rows = await group.large.current(
             first_read, large_values.all_fitting, timeout, Machine.kv_many, *args
         )
         values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
-        if type is None:
+        if type is UNTYPED:
             return values
         return {key: typed.read(value, type, f"key {key!r}") for key, value in values.items()}
 
@@ -682,7 +688,7 @@ class KV:
         self,
         prefix: str = "",
         *,
-        type: type[V] | None = None,
+        type: TypeForm[V] = UNTYPED,
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]:
@@ -704,7 +710,7 @@ class KV:
         return set_value_type(self._group.watch("kv", prefix, self._ns, first), type)
 
     async def follow(
-        self, prefix: str = "", *, type: type[V] | None = None, timeout: float | None = None
+        self, prefix: str = "", *, type: TypeForm[V] = UNTYPED, timeout: float | None = None
     ) -> Followed[V]:
         """Load the keys with a prefix into a mapping that keeps itself up to date.
 
@@ -724,5 +730,5 @@ class KV:
             prefix,
             lambda after, limit: self.range(prefix, after=after, limit=limit, timeout=timeout),
             lambda cursor: self.watch(prefix, after=cursor),
-            type,
+            typed.check_type(type),
         )

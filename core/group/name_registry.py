@@ -20,7 +20,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry
-from quorate.core.typed import V
+from quorate.core.typed import UNTYPED, TypeForm, V
 from quorate.core.value_checks import check_text
 
 LIST_NAMES_MAX = 10_000
@@ -312,7 +312,7 @@ class Registry:
         self,
         prefix: str = "",
         *,
-        type: type[V] | None = None,
+        type: TypeForm[V] = UNTYPED,
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]:

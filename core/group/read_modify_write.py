@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from quorate.core import codec
+from quorate.core import codec, typed
 from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.group import large_values
 from quorate.core.group.idempotency import key_of
@@ -43,6 +43,7 @@ async def change(
     request_id: str | None,
     retry: Retry | int | None,
     ttl: float | None = None,
+    kind: Any = None,
 ) -> UpdateResult:
     """Replace the key's value, or `default`, with `fn(value)`.
 
@@ -76,7 +77,9 @@ async def change(
                 "local", left(), Machine.knows_request, key_of(scope, name)
             ):
                 present = default if row is None else codec.read_value(row.value, "key", key)
-                encoded = _next(fn, present)
+                if row is not None and kind is not None:
+                    present = typed.read(present, kind, f"key {key!r}")
+                encoded = _next(fn, present, kind, key)
                 written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
                 if ttl_ms and not lease:
                     lease = (ttl_ms, await require_start_ms(group, left()))
@@ -110,9 +113,11 @@ async def change(
     )
 
 
-def _next(fn: Callable[[Any], Any], present: Any) -> bytes:
+def _next(fn: Callable[[Any], Any], present: Any, kind: Any, key: str) -> bytes:
     value = fn(present)
     if hasattr(value, "__await__"):
         value.close()
         raise UsageError("update() takes a plain function, not a coroutine function")
+    if kind is not None:
+        typed.check(value, kind, f"the new value of key {key!r}")
     return codec.encode_value(value)

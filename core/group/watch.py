@@ -7,7 +7,7 @@ history raises `Compacted`.
 
 from __future__ import annotations
 
-from typing import Any, Generic, NamedTuple, Protocol, Self
+from typing import Any, Generic, Literal, NamedTuple, Protocol, Self, cast
 
 from quorate.core import codec, typed
 from quorate.core.errors import QuorateError, Stopped, Unreadable, UsageError
@@ -19,8 +19,14 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space, WatchFilter
 from quorate.core.public_api import PublicApi
-from quorate.core.typed import V
+from quorate.core.typed import TypeForm, V
 from quorate.core.value_checks import check_text
+
+KeyEventKind = Literal["put", "delete"]
+NameEventKind = Literal["registered", "updated", "removed"]
+AgentEventKind = Literal["started", "moved", "updated", "stopped", "marked", "swept"]
+LinkEventKind = Literal["linked", "unlinked", "monitored", "unmonitored"]
+EventKind = Literal[KeyEventKind, NameEventKind, AgentEventKind, LinkEventKind]
 
 
 class Event(NamedTuple, Generic[V]):
@@ -35,7 +41,7 @@ class Event(NamedTuple, Generic[V]):
     """
 
     revision: int
-    kind: str
+    kind: EventKind
     """What happened.
 
     Keys have `put` and `delete`. Names have `registered`, `updated` and `removed`. The kinds for
@@ -81,9 +87,9 @@ def as_type(value: object, kind: type[V], key: str) -> V:
     return typed.read(value, kind, f"the value of {key!r}")
 
 
-def set_value_type(watch: Watch, kind: type[V] | None) -> Watch[V]:
+def set_value_type(watch: Watch, kind: TypeForm[V]) -> Watch[V]:
     """Make a new watch convert its values, unless `kind` is None."""
-    watch._kind = kind  # pyright: ignore[reportPrivateUsage]
+    watch._kind = typed.check_type(kind)  # pyright: ignore[reportPrivateUsage]
     return watch
 
 
@@ -214,7 +220,7 @@ class Watch(PublicApi, Generic[V]):
             value = as_type(value, self._kind, event.key)
         return Event(
             event.revision,
-            event.kind[self._skip :],
+            cast("EventKind", event.kind[self._skip :]),
             event.key,
             value,
             event.version,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 
 from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
 from quorate.core.typed import deserialize
@@ -21,18 +21,22 @@ from quorate.core.value_checks import is_plain  # tidy-ok: it classifies values 
 
 if TYPE_CHECKING:
     import typing_extensions
+    from typing_extensions import TypeForm as TypeForm
 
     V = typing_extensions.TypeVar("V", default=Any)
     """The type given as `type=`, or `Any` if that is omitted."""
     D = typing_extensions.TypeVar("D", default=None)
     """The type given as `default=`, or None if that is omitted."""
 else:
+    TypeForm = type
     V = TypeVar("V")
     D = TypeVar("D")
 T = TypeVar("T")
 
 MISSING: Final = object()
 """A sentinel for a missing value."""
+UNTYPED: Final[Any] = None
+"""The default of `type=`. Checkers infer the wrong `V` from `TypeForm[V] | None = None`."""
 
 
 class Reader(NamedTuple):
@@ -125,7 +129,16 @@ def _check_dataclass(value: object, plain: object) -> None:
         )
 
 
-def read(value: object, wanted: type[T], what: str) -> T:
+def check_type(wanted: Any) -> Any:
+    """Return the argument `type=`. Raises `WrongType` unless it is a type or None."""
+    if wanted is None or isinstance(wanted, type) or get_origin(wanted) is not None:
+        return wanted
+    if wanted.__class__.__module__ in ("typing", "typing_extensions"):  # such as a `NewType`
+        return wanted
+    raise WrongType(f"type= takes a type, such as int or list[str], not {wanted!r:.60}")
+
+
+def read(value: object, wanted: TypeForm[T], what: str) -> T:
     """Return the plain value as the type `wanted`.
 
     Raises:

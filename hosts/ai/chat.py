@@ -20,6 +20,7 @@ from pydantic_ai.messages import ModelMessage, ModelRequest, UserContent, UserPr
 from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
 
+from quorate.consistency.store.levels import PlainLevel
 from quorate.core import typed
 from quorate.core.errors import (
     LimitExceeded,
@@ -29,7 +30,7 @@ from quorate.core.errors import (
     Refused,
     UsageError,
 )
-from quorate.hosts.agents.api.agent import Agent, AgentServices, ClassLevel
+from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import current_run, patched, step
@@ -138,7 +139,7 @@ class Chat(Agent):
 
     _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
-    consistency: ClassVar[ClassLevel] = "strong"
+    consistency: ClassVar[PlainLevel] = "strong"
     """The default level of writes to `self.state`."""
 
     def __init_subclass__(cls) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, Unpack, overload
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.group.barriers import Barrier
@@ -14,6 +14,7 @@ from quorate.core.group.guards.breaker import Breaker, Failures
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.guards.limit import Limit
 from quorate.core.group.locks import Lock, check_slots, slots_of_lock
+from quorate.core.typed import UNTYPED, TypeForm, V
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from quorate.core.group.leases import Leases
     from quorate.core.group.name_registry import Registry
     from quorate.core.retry import Retry
-    from quorate.core.typed import V
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.health.diagnosis import Health
@@ -239,7 +239,7 @@ class Client(ABC):
         self,
         name: str,
         *,
-        type: type[V] | None = None,
+        type: TypeForm[V] = UNTYPED,
         replicas: int | None = None,
         resolver: str | None = None,
         siblings_max: int = ...,
@@ -277,7 +277,7 @@ class Client(ABC):
         self,
         name: str,
         *,
-        type: type[V] | None = None,
+        type: TypeForm[V] = UNTYPED,
         ttl: float | None = None,
         messages_max: int | None = None,
         bytes_max: int | None = None,
@@ -301,11 +301,9 @@ class Client(ABC):
         """
         return self._topic(name, type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max)
 
-    @overload
-    def queue(self, name: str, *, type: type[V], **options: Unpack[QueueOptions]) -> Queue[V]: ...
-    @overload
-    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
-    def queue(self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]) -> Queue:
+    def queue(
+        self, name: str, *, type: TypeForm[V] = UNTYPED, **options: Unpack[QueueOptions]
+    ) -> Queue[V]:
         """Create a handle for a job queue.
 
         Args:

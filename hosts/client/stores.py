@@ -174,6 +174,7 @@ class RemoteStore(Store):
         return await self._change("operate", options, key, kind, op, args)
 
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
+        typed.check_type(type)
         found = await self._read_remote("get", {**options, "default": ()}, key)
         if found == ():  # no stored value comes back as a tuple
             return default

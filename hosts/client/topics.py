@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, cast
 
 from quorate.consistency.store.receipts import Receipt
-from quorate.core import tracing
+from quorate.core import tracing, typed
 from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
@@ -31,7 +31,7 @@ class RemoteTopic(Topic[Any]):
 
     def __init__(self, groups: RemoteGroups, name: str, kind: Any, **options: float | None) -> None:
         self.name = check_word(name, "topic")
-        self._groups, self._transport, self._kind = groups, groups.transport, kind
+        self._groups, self._transport, self._kind = groups, groups.transport, typed.check_type(kind)
         self._options = check_options(name, options)
         self._declared_in = -1
         """The client's `group_changes` when the options arrived: a new group may lack them."""

@@ -47,7 +47,7 @@ Role = Literal["voter", "learner"]
 
 
 class WaitUntil(Protocol):
-    """See `Host.wait_until`."""
+    """See `Host._wait_until`."""
 
     async def __call__(self, look: Callable[[], T | None], timeout_s: float, what: str) -> T: ...
 

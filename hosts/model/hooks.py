@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, ClassVar, Literal, TypeVar
+from typing import Any, ClassVar, Literal, Never, TypeVar
 
 from quorate.core.errors import UsageError
 from quorate.core.retry import Retry
@@ -18,6 +18,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 SHARED = "__quorate_shared__"
 OPTIONS = "__quorate_options__"
 OnCancel = Literal["stop", "finish"]
+Delivery = Literal["at_most_once", "at_least_once", "exactly_once"]
+Priority = Literal["high", "normal", "low"]
 
 PartitionPolicy = Literal["pause_minority", "degraded", "split_brain"]
 Strategy = Literal["checkpoint_restore", "state_transfer", "cold_start"]
@@ -96,8 +98,10 @@ class AgentHooks:
     `pause_minority` starts no turns. `degraded` answers from the state it has, and cannot write.
     `split_brain` continues on both sides without strong writes, and merges the state afterwards.
     """
-    consistency: ClassVar[str] = "eventual"
-    """`Agent` declares this again, with the valid levels."""
+    consistency: ClassVar[Never] = "eventual"  # pyright: ignore[reportAssignmentType]
+    """`Agent` declares the valid levels. Without `Never` here, mypy would narrow the type to the
+    level that a subclass sets, and forbid another level in that class's subclasses.
+    """
     keep_state: ClassVar[bool] = False
     """Whether a new agent inherits the state of a dead agent with the same name."""
     idle_after_s: ClassVar[float | None] = 600.0

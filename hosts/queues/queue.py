@@ -25,7 +25,7 @@ from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
-from quorate.core.typed import V
+from quorate.core.typed import V, check_type
 from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
@@ -104,7 +104,7 @@ class Queue(Generic[V]):
         name: str,
         stages: Sequence[Stage | Work] | None = None,
         *,
-        type: Any = object,
+        type: Any = None,
         retry: Retry | int | None = None,
         ttl: float | None = None,
         jobs_max: int | None = None,
@@ -115,7 +115,7 @@ class Queue(Generic[V]):
         self._stages = [
             stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
         ]
-        self._home = QueueRef(way, jobs, name, type)
+        self._home = QueueRef(way, jobs, name, check_type(type) or object)
         rules: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
         # `on` and `stages_on` are sent only if they are used: earlier releases refuse them.
         if self._retry is not None:

@@ -13,6 +13,7 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
+from quorate.core import typed
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
@@ -74,10 +75,10 @@ class Topic(Generic[T]):
     """
 
     def __init__(
-        self, topics: Topics, name: str, kind: type[T] | None, **options: float | None
+        self, topics: Topics, name: str, kind: typed.TypeForm[T], **options: float | None
     ) -> None:
         self.name = check_word(name, "topic")
-        self._topics, self._kind = topics, kind
+        self._topics, self._kind = topics, typed.check_type(kind)
         self._group = topics.background.group
         self._options = self._given = check_options(name, options)
 

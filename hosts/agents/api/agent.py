@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
-from types import EllipsisType
 from typing import TYPE_CHECKING, Any, ClassVar, Self, cast
 
 from quorate.consistency.store.levels import PlainLevel
 from quorate.core.retry import Retry
 from quorate.hosts.model.blocking import THREADS, refuse_in_thread
-from quorate.hosts.model.hooks import AgentHooks
+from quorate.hosts.model.hooks import AgentHooks, Delivery, OnCancel, Priority
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
@@ -61,12 +60,6 @@ async def _stop(activation: Activation, reason: str) -> None:
     activation.stop_after_turn(reason)
 
 
-# mypy types `consistency = "strong"` as Literal["strong"], and then forbids another level in a
-# subclass. It infers `str`, and still checks the value, if the declarations in `Agent` and
-# `AgentHooks` are incompatible. `EllipsisType` serves only that purpose.
-ClassLevel = PlainLevel | EllipsisType
-
-
 class Agent(AgentHooks):
     """The base class of agents (actors). Subclass it, add methods, and start it under a name.
 
@@ -93,7 +86,7 @@ class Agent(AgentHooks):
         ```
     """
 
-    consistency: ClassVar[ClassLevel] = "eventual"  # pyright: ignore[reportIncompatibleVariableOverride]
+    consistency: ClassVar[PlainLevel] = "eventual"  # pyright: ignore[reportIncompatibleVariableOverride]
     """The default level of writes to `self.state`: `strong`, `session` or `eventual`."""
 
     # --- identity and context ---------------------------------------------------------------------
@@ -362,11 +355,11 @@ class Agent(AgentHooks):
             *,
             timeout: float | None = None,
             consistency: PlainLevel | None = None,
-            delivery: str | None = None,
-            priority: str | None = None,
+            delivery: Delivery | None = None,
+            priority: Priority | None = None,
             request_id: str | None = None,
             retry: Retry | int | None = None,
-            on_cancel: str | None = None,
+            on_cancel: OnCancel | None = None,
             after: int | None = None,
             detached: bool | None = None,
         ) -> Self:

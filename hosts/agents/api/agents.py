@@ -38,7 +38,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.pagination import Page, cut, following
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
-from quorate.core.typed import V
+from quorate.core.typed import UNTYPED, TypeForm, V
 from quorate.hosts.agents.api import listing
 from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
@@ -828,11 +828,9 @@ class Agents(PublicApi):
         """The same as `host.runs`. With it, a durable method starts a child run without waiting."""
         return cast("Runs", self._calls.runs)
 
-    @overload
-    def queue(self, name: str, *, type: type[V], **options: Unpack[QueueOptions]) -> Queue[V]: ...
-    @overload
-    def queue(self, name: str, *, type: object = ..., **options: Unpack[QueueOptions]) -> Queue: ...
-    def queue(self, name: str, *, type: Any = object, **options: Unpack[QueueOptions]) -> Queue:
+    def queue(
+        self, name: str, *, type: TypeForm[V] = UNTYPED, **options: Unpack[QueueOptions]
+    ) -> Queue[V]:
         """Return a handle for a job queue. This is `host.queue` for use inside agents.
 
         Args:
@@ -1198,7 +1196,7 @@ class Agents(PublicApi):
         self,
         name: str,
         *,
-        type: type[V] | None = None,
+        type: TypeForm[V] = UNTYPED,
         ttl: float | None = None,
         messages_max: int | None = None,
         bytes_max: int | None = None,

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NamedTuple, Unpack
 
+from quorate.consistency.store.levels import PlainLevel
 from quorate.core.errors import (
     QuorateError,
     StartFailed,
@@ -21,7 +22,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.retry import Retry, backoff_s, retry_of
-from quorate.hosts.agents.api.agent import Agent, ClassLevel
+from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
 from quorate.hosts.agents.api.start_plans import START_S, Blueprint, KindOf
 from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
@@ -93,7 +94,7 @@ class Keeper(Agent):
     """The built-in agent that runs under the name of a supervisor or a pool, on any host."""
 
     kind = BUILT_IN
-    consistency: ClassVar[ClassLevel] = "strong"
+    consistency: ClassVar[PlainLevel] = "strong"
     """The default level of writes to `self.state`."""
     eager = True
     idle_after_s = None

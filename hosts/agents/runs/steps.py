@@ -24,6 +24,7 @@ from typing import (
 
 from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
+from quorate.core.typed import TypeForm, check_type
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel
@@ -178,7 +179,7 @@ async def step(
     return await run.step(name, call)
 
 
-async def receive(name: str, *, type: type[T] = object, timeout: float | None = None) -> T:
+async def receive(name: str, *, type: TypeForm[T] = object, timeout: float | None = None) -> T:
     """Wait for the next message that `run.send(name, value)` sends to this run.
 
     A `receive` that is cancelled leaves the message for the next one.
@@ -197,7 +198,7 @@ async def receive(name: str, *, type: type[T] = object, timeout: float | None = 
         UsageError: The call is outside a durable method.
     """
     run = _run_of("quorate.receive()")
-    return await run.receive(name, type, check_seconds("receive(timeout=)", timeout))
+    return await run.receive(name, check_type(type), check_seconds("receive(timeout=)", timeout))
 
 
 async def sleep(seconds: float) -> None:

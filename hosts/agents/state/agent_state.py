@@ -19,7 +19,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
-from quorate.core.typed import D
+from quorate.core.typed import D, TypeForm
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
@@ -278,10 +278,12 @@ class AgentState(PublicApi, TypedKeys):
     # --- reading ----------------------------------------------------------------------------------
 
     @overload
-    async def get(self, key: str, *, type: type[T], **options: Unpack[ReadOptions]) -> T | None: ...
+    async def get(
+        self, key: str, *, type: TypeForm[T], **options: Unpack[ReadOptions]
+    ) -> T | None: ...
     @overload
     async def get(
-        self, key: str, *, type: type[T], default: D, **options: Unpack[ReadOptions]
+        self, key: str, *, type: TypeForm[T], default: D, **options: Unpack[ReadOptions]
     ) -> T | D: ...
     @overload
     async def get(self, key: str, **options: Unpack[ReadOptions]) -> Any | None: ...
@@ -291,7 +293,7 @@ class AgentState(PublicApi, TypedKeys):
         self,
         key: str,
         *,
-        type: type[Any] | None = None,
+        type: Any = None,
         default: Any = None,
         **options: Unpack[ReadOptions],
     ) -> Any:
@@ -312,6 +314,7 @@ class AgentState(PublicApi, TypedKeys):
             Unavailable: The value could not be read at the requested level in time.
         """
         if type is not None:
+            typed.check_type(type)
             stored = await self.get(key, default=typed.MISSING, **options)
             if stored is typed.MISSING:
                 return default

@@ -6,10 +6,10 @@ guarantees.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-from quorate.consistency.cache.cache import Cache
+from quorate.consistency.cache.cache import Cache, MaybeAwaitable
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import Level
 from quorate.core.errors import UsageError
@@ -52,7 +52,7 @@ class AgentCache:
     async def get_or_compute(
         self,
         key: str,
-        fn: Callable[[], Awaitable[T]] | Callable[[], T],
+        fn: Callable[[], MaybeAwaitable[T]],
         *,
         timeout: float | None = None,
         level: Level | None = None,

@@ -118,7 +118,7 @@ class Stub(ast.NodeTransformer):
         if ast.unparse(node.value) == "AsyncGenerator":
             first = getattr(node.slice, "elts", [node.slice])[0]
             return parsed(f"Iterator[{ast.unparse(self.visit(first))}]")
-        if ast.unparse(node.value) == "Awaitable":  # of work, or the call of an agent
+        if ast.unparse(node.value) in ("Awaitable", "MaybeAwaitable"):  # of work or an agent call
             return self.visit(node.slice) if self.takes_work else parsed("Any")
         return self.generic_visit(node)
 

@@ -4,6 +4,7 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import Annotated, Any, Literal, NewType
 
 import pytest
 
@@ -52,6 +53,61 @@ def test_keys_lists_watches_and_copies(either):
     assert refused.value.present == 1
     store.pn_counter("n").increment(2)
     assert list(store.keys(limit=1)) == ["k", "n"]
+
+
+@pytest.mark.parametrize("wrong", ["int", 0, (int, str), [int], len, Item("tea", 1)])
+def test_a_type_argument_that_is_not_a_type_fails_at_the_call(either, wrong):
+    cluster, name = either
+    kv, store = cluster.kv, cluster.store("untyped")
+    calls = [kv.watch, kv.follow, cluster.registry.watch, cluster.election("e").watch]
+    calls += [partial(kv.get_many, ["missing"]), partial(kv.update, "missing", str)]
+    named = kv.get, store.get, cluster.store("untyped", type=int).get
+    named += cluster.store, cluster.queue, cluster.topic, cluster.agents.topic
+    calls += [partial(call, "missing") for call in named]
+    if name == "host":
+        calls.append(store.events("e").watch)
+    for call in calls:
+        with pytest.raises(quorate.UsageError, match="type= takes a type"):
+            call(type=wrong)
+
+
+def test_a_type_argument_may_be_any_annotation(host):
+    host.kv.put("one", 1)
+    for kind in (int | None, Literal[1], Annotated[int, []], NewType("Id", int), Any, object, None):
+        assert host.kv.get("one", type=kind) == 1
+
+
+def test_a_typed_update_converts_the_value_and_checks_the_result(either):
+    cluster, name = either
+    kv, seen = cluster.kv.namespace(f"update-{name}"), []
+    for _ in range(2):
+        kv.update("k", lambda item: seen.append(item) or Item("tea", 1), type=Item)
+    assert seen == [None, Item("tea", 1)]
+    for kind in (Item, int):
+        with pytest.raises(quorate.WrongType):
+            kv.update("k", lambda _: 1, type=kind)
+    assert kv.get("k", type=Item) == Item("tea", 1)
+
+
+def test_a_typed_election_watch_continues_after_a_wrong_value(either):
+    cluster, name = either
+    election = cluster.election(f"typed-{name}")
+    leaders = election.watch(type=Item)
+    assert leaders.next(60).value is None
+    with election.campaign("tea"), pytest.raises(quorate.WrongType):
+        leaders.next(60)
+    with election.campaign(Item("tea", 1)):
+        assert leaders.next(60).value == Item("tea", 1)
+
+
+def test_a_typed_event_log_watch_converts_the_values(host):
+    log = host.store("typed-events").events("e", consistency="strong")
+    log.append(Item("tea", 1))
+    log.append("tea")
+    events = log.watch(0, type=Item)
+    assert next(events).value == Item("tea", 1)
+    with pytest.raises(quorate.WrongType, match="e/strong/2"):
+        next(events)
 
 
 def test_typed_watches_and_copies_report_a_wrong_value_and_continue(either):

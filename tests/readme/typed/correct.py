@@ -1,7 +1,7 @@
 """Correct programs, in which a type checker must find nothing."""
 
 from dataclasses import dataclass
-from typing import Any, assert_type
+from typing import Any, Literal, assert_type
 
 import quorate
 
@@ -59,10 +59,45 @@ async def values(client: quorate.Client) -> None:
         assert_type(message.value, Config)
 
 
+async def type_forms(host: quorate.Host) -> None:
+    assert_type(await host.kv.get("k", type=int | None, default=0), int | None)
+    assert_type(await host.kv.get("k", type=Literal["a", "b"]), Literal["a", "b"] | None)
+    assert_type(await host.store("s").get("k", type=int | str), int | str | None)
+    assert_type(await host.store("s", type=int | str).get("k"), int | str | None)
+    assert_type(await host.kv.get_many(["k"], type=int | None), dict[str, int | None])
+    assert_type((await host.kv.follow(type=Literal["a", "b"]))["k"], Literal["a", "b"])
+    assert_type(await quorate.receive("m", type=int | None), int | None)
+    await host.topic("t", type=int | None).publish("s", None)
+    await host.kv.update("k", lambda config: Config(config.batch + 1), type=Config)
+    await host.kv.update("k", lambda names: [*names, "ann"], default=[])
+    async for leader in host.election("e").watch(type=Config):
+        assert_type(leader.value, Config | None)
+    async for event in host.store("s").events("e").watch(type=Config):
+        assert_type(event.value, Config)
+
+
+async def computed(host: quorate.Host, cart: Cart) -> None:
+    assert_type(await host.cache("c").get_or_compute("k", cart.count), int)
+    assert_type(await host.cache("c").get_or_compute("k", lambda: Config(1)), Config)
+    assert_type(await cart.state.cached("c").get_or_compute("k", lambda: cart.count()), int)
+    cart.options(delivery="exactly_once", priority="high", on_cancel="finish")
+
+
+class OwnHost(quorate.Host):
+    pass
+
+
+assert_type(OwnHost.open("data"), OwnHost)
+
+
 def blocking() -> None:
     with quorate.sync.connect("127.0.0.1:7501") as client:
         assert_type(client.kv.get("k", type=Config, default=Config(1)), Config)
         assert_type(client.kv.follow(type=Config)["k"], Config)
         client.queue("q", type=Config).put(Config(1))
+        assert_type(client.kv.follow(type=int | None)["k"], int | None)
+        client.kv.update("k", lambda names: [*names, "ann"], default=[])
+        assert_type(client.kv.follow()["k"], Any)
+        assert_type(client.election("e").watch(type=Config).next().value, Config | None)
         for event in client.kv.watch(type=Config):
             assert_type(event.value, Config | None)

@@ -75,6 +75,20 @@ async def values(host: quorate.Host) -> None:
     await host.topic("t", type=Config).publish("s", "text")  # Config
     await host.store("s", type=Config).cas("k", "text", version=1)  # Config
     print((await host.kv.follow(type=Config))["k"].bach)  # bach
+    await host.kv.update("k", lambda config: config.bach, type=Config)  # bach
+    await host.queue("q", type=int | None).put("text")  # int
+
+
+def literals(cart: Cart) -> None:
+    cart.options(delivery="once")  # delivery
+    cart.options(priority="urgent")  # urgent
+    cart.options(on_cancel="halt")  # halt
+    quorate.Event(1, "deleted", "k", None, 1, 0, "", None)  # deleted
+
+
+def internals(host: quorate.Host) -> None:
+    print(host.on_forked)  # on_forked
+    print(host.wait_until)  # wait_until
 
 
 def blocking(client: quorate.sync.Client) -> None:
