@@ -60,7 +60,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.pagination import Page
 from quorate.core.raft.members import Member
 from quorate.core.retry import Retry
-from quorate.core.typed import D, V
+from quorate.core.typed import D, V, W
 from quorate.hosts.agents.api.agents import A, C, Start
 from quorate.hosts.agents.api.listing import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
@@ -353,18 +353,18 @@ class KV:
     ) -> TxnResult: ...
     @overload
     def get(
-        self, key: str, *, type: TypeForm[_T], level: Level = ..., timeout: float | None = None
-    ) -> _T | None: ...
+        self, key: str, *, type: TypeForm[V], level: Level = ..., timeout: float | None = None
+    ) -> V | None: ...
     @overload
     def get(
         self,
         key: str,
         *,
-        type: TypeForm[_T],
+        type: TypeForm[V],
         default: D,
         level: Level = ...,
         timeout: float | None = None,
-    ) -> _T | D: ...
+    ) -> V | D: ...
     @overload
     def get(self, key: str, *, level: Level = ..., timeout: float | None = None) -> Any | None: ...
     @overload
@@ -770,11 +770,11 @@ class Store(Generic[V]):
     @overload
     def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
     @overload
-    def get(self, key: str, *, type: TypeForm[_T], **options: Unpack[ReadOptions]) -> _T | None: ...
+    def get(self, key: str, *, type: TypeForm[W], **options: Unpack[ReadOptions]) -> W | None: ...
     @overload
     def get(
-        self, key: str, *, type: TypeForm[_T], default: D, **options: Unpack[ReadOptions]
-    ) -> _T | D: ...
+        self, key: str, *, type: TypeForm[W], default: D, **options: Unpack[ReadOptions]
+    ) -> W | D: ...
     def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]: ...
     def siblings(self, key: str, **options: Unpack[ReadOptions]) -> builtins.list[V]: ...
     def keys(

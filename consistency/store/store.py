@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, Unpack, overload
+from typing import Any, Generic, Unpack, overload
 
 from quorate.consistency.cache.host_local_map import LocalLayer
 from quorate.consistency.cache.store_views import Layer, persistent, shared
@@ -37,10 +37,9 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
-from quorate.core.typed import D, TypeForm, V
+from quorate.core.typed import D, TypeForm, V, W
 from quorate.core.value_checks import check_text
 
-T = TypeVar("T")
 LOCALLY: ReadOptions = {"level": "local"}
 
 
@@ -312,12 +311,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     async def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
     @overload
     async def get(
-        self, key: str, *, type: TypeForm[T], **options: Unpack[ReadOptions]
-    ) -> T | None: ...
+        self, key: str, *, type: TypeForm[W], **options: Unpack[ReadOptions]
+    ) -> W | None: ...
     @overload
     async def get(
-        self, key: str, *, type: TypeForm[T], default: D, **options: Unpack[ReadOptions]
-    ) -> T | D: ...
+        self, key: str, *, type: TypeForm[W], default: D, **options: Unpack[ReadOptions]
+    ) -> W | D: ...
     async def get(
         self,
         key: str,

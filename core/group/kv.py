@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
@@ -47,7 +47,6 @@ from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
 
-T = TypeVar("T")
 Level = Literal["linearizable", "local"]
 RANGE_KEYS_MAX = 10_000
 
@@ -525,18 +524,18 @@ class KV:
 
     @overload
     async def get(
-        self, key: str, *, type: TypeForm[T], level: Level = ..., timeout: float | None = None
-    ) -> T | None: ...
+        self, key: str, *, type: TypeForm[V], level: Level = ..., timeout: float | None = None
+    ) -> V | None: ...
     @overload
     async def get(
         self,
         key: str,
         *,
-        type: TypeForm[T],
+        type: TypeForm[V],
         default: D,
         level: Level = ...,
         timeout: float | None = None,
-    ) -> T | D: ...
+    ) -> V | D: ...
     @overload
     async def get(
         self, key: str, *, level: Level = ..., timeout: float | None = None

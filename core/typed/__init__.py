@@ -25,11 +25,14 @@ if TYPE_CHECKING:
 
     V = typing_extensions.TypeVar("V", default=Any)
     """The type given as `type=`, or `Any` if that is omitted."""
+    W = typing_extensions.TypeVar("W", default=Any)
+    """The same for a method of a class that is generic in `V`."""
     D = typing_extensions.TypeVar("D", default=None)
     """The type given as `default=`, or None if that is omitted."""
 else:
     TypeForm = type
     V = TypeVar("V")
+    W = TypeVar("W")
     D = TypeVar("D")
 T = TypeVar("T")
 

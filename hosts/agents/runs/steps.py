@@ -24,13 +24,12 @@ from typing import (
 
 from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
-from quorate.core.typed import TypeForm, check_type
+from quorate.core.typed import TypeForm, V, check_type
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel
 
 R = TypeVar("R")
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
@@ -179,7 +178,7 @@ async def step(
     return await run.step(name, call)
 
 
-async def receive(name: str, *, type: TypeForm[T] = object, timeout: float | None = None) -> T:
+async def receive(name: str, *, type: TypeForm[V] = object, timeout: float | None = None) -> V:
     """Wait for the next message that `run.send(name, value)` sends to this run.
 
     A `receive` that is cancelled leaves the message for the next one.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar, Unpack, overload
+from typing import Any, Final, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.store_views import Layer, persistent, shared
@@ -19,7 +19,7 @@ from quorate.core import codec, typed
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
-from quorate.core.typed import D, TypeForm
+from quorate.core.typed import D, TypeForm, V
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
@@ -40,7 +40,6 @@ from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.turn import current_turn
 
-T = TypeVar("T")
 SETTLE_S: Final = 5.0
 
 
@@ -279,12 +278,12 @@ class AgentState(PublicApi, TypedKeys):
 
     @overload
     async def get(
-        self, key: str, *, type: TypeForm[T], **options: Unpack[ReadOptions]
-    ) -> T | None: ...
+        self, key: str, *, type: TypeForm[V], **options: Unpack[ReadOptions]
+    ) -> V | None: ...
     @overload
     async def get(
-        self, key: str, *, type: TypeForm[T], default: D, **options: Unpack[ReadOptions]
-    ) -> T | D: ...
+        self, key: str, *, type: TypeForm[V], default: D, **options: Unpack[ReadOptions]
+    ) -> V | D: ...
     @overload
     async def get(self, key: str, **options: Unpack[ReadOptions]) -> Any | None: ...
     @overload
