@@ -200,7 +200,8 @@ class Membership:
         if change.kind != "promote" or not self._node.configuration.group:
             return change
         progress = self._leadership.progress.get(change.id)
-        if change.id in self._node.configuration and (progress is None or not progress.folder):
+        is_learner = change.id in self._node.configuration.learners
+        if is_learner and (progress is None or not progress.folder):
             raise NotNow(f"host {change.id!r} was not heard from yet; retry once it is connected")
         return replace(change, folder="" if progress is None else progress.folder or "")
 

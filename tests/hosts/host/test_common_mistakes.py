@@ -139,3 +139,10 @@ async def test_a_method_and_its_arguments_instead_of_a_call(tmp_path: Path) -> N
                 await runs.schedule("daily", Account.pay, 1, every=60)
         with pytest.raises(TypeError, match=r'write quorate.step\("name", function'):
             await host.agents.get(Account, "ann").pay_without_a_name()
+
+
+@pytest.mark.quorate(hosts=3, virtual=True, seeds=1)
+async def test_promoting_a_voter_is_refused_also_for_the_leader(quorate_cluster):
+    for name, host in quorate_cluster.hosts.items():
+        with pytest.raises(quorate.MembershipRefused, match="votes already"):
+            await host.members.promote(name)
