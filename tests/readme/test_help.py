@@ -4,6 +4,7 @@ import dataclasses
 import pydoc
 import re
 import rlcompleter
+import runpy
 from typing import Protocol
 from unittest.mock import Mock, create_autospec
 
@@ -52,9 +53,10 @@ async def test_completion_offers_exactly_the_documented_members():
             assert offered == {member.name for member in members(type(thing))}
 
 
-def test_a_programs_own_module_named_mock_sees_the_public_members():
-    code = compile("dir(cluster)", "app/mock.py", "eval")
-    assert "prepare" not in eval(code, {"cluster": quorate.Cluster.local(1)})
+def test_a_programs_own_module_named_mock_sees_the_public_members(tmp_path):
+    module = tmp_path / "mock.py"
+    module.write_text("import quorate\nnames = dir(quorate.Cluster.local(1))")
+    assert "prepare" not in runpy.run_path(str(module))["names"]
 
 
 def test_a_mock_of_a_class_keeps_the_internal_members():
