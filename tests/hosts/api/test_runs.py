@@ -108,7 +108,7 @@ async def test_commands_claim_no_effect_that_did_not_happen(
     with pytest.raises(quorate.Cancelled):
         await run
     assert "r has already ended" in await output("run cancel r")
-    assert await output("run retry r") == "r has resumed\n"
+    assert await output("run retry r") == "r is being retried\n"
     await run.send("go")
     await run
     assert "r has already ended" in await output("run cancel r")
