@@ -15,7 +15,8 @@ from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.model.durable import manner_of
 
 if TYPE_CHECKING:
-    from quorate.core.retry import Retry
+    from quorate.hosts.model.hooks import Delivery, OnCancel, Priority
+from quorate.core.retry import Retry
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.model.classes import Method
@@ -203,11 +204,11 @@ class AgentProxy(_Names):
         *,
         timeout: float | None = None,
         consistency: PlainLevel | None = None,
-        delivery: str | None = None,
-        priority: str | None = None,
+        delivery: Delivery | None = None,
+        priority: Priority | None = None,
         request_id: str | None = None,
         retry: Retry | int | None = None,
-        on_cancel: str | None = None,
+        on_cancel: OnCancel | None = None,
         after: int | None = None,
         detached: bool | None = None,
     ) -> AgentProxy:
