@@ -15,11 +15,11 @@ from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.model.durable import manner_of
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.hooks import Delivery, OnCancel, Priority
-from quorate.core.retry import Retry
+    from quorate.core.retry import Retry
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.model.classes import Method
+    from quorate.hosts.model.hooks import Delivery, OnCancel, Priority
 
 
 class Pending:
