@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Literal, cast
 
 from quorate.chaos.report.fault_spans import Fault
@@ -144,7 +144,6 @@ class Lane:
     worker: str
     counts: list[int]
     worst: list[Worst]
-    answered: list[float] = field(default_factory=list[float])
 
 
 def natural(text: str) -> list[tuple[int, int, str]]:

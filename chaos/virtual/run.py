@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -13,7 +13,7 @@ from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.membership import Operator
-from quorate.chaos.virtual.nemesis import Kind, Nemesis, OnDisk
+from quorate.chaos.virtual.nemesis import Nemesis, OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
@@ -87,7 +87,6 @@ class Run:
         options: Options,
         subjects: Sequence[Callable[[World, Options], Subject]],
         *,
-        kinds: Mapping[str, Kind] = KINDS,
         echo: Callable[[str], object] | None = None,
     ) -> None:
         self.options = options
@@ -111,7 +110,7 @@ class Run:
         self.nemesis = Nemesis(
             self.world,
             options.faults,
-            {**ROLLBACKS, **kinds, **self.operator.kinds, **own},
+            {**ROLLBACKS, **KINDS, **self.operator.kinds, **own},
             on_start=self._on_start,
             on_kill=self._on_kill,
             on_disk=self._on_disk,

@@ -67,9 +67,6 @@ class EventQueue:
                 return
         self.now = max(self.now, end)
 
-    def statistics(self) -> dict[str, object]:
-        return {"now_s": self.now, "events": self.count, "planned": len(self._heap)}
-
 
 class Incarnation:
     """The lifetime of one process, which is running, paused or ended."""

@@ -42,9 +42,6 @@ class Register:
 
     name = "register"
 
-    def __init__(self, initial: Any = None) -> None:
-        self._initial = initial
-
     def partition(self, operations: Sequence[Operation]) -> list[tuple[str, list[Operation]]]:
         parts: dict[Any, list[Operation]] = {}
         for op in operations:
@@ -54,7 +51,7 @@ class Register:
 
     def compile(self, operations: Sequence[Operation]) -> Compiled:
         numbers = ValueInterner()
-        initial = numbers.of(self._initial)
+        initial = numbers.of(None)
         kept, codes = self._codes(operations, numbers)
         reads = [code[0] in (READ, KEPT) for code in codes]
         needs = [value if what in (READ, SWAP) else None for what, value, _ in codes]
@@ -79,7 +76,7 @@ class Register:
 
     def signs(self, operations: Sequence[Operation]) -> tuple[list[Anomaly], bool]:
         numbers = ValueInterner()
-        initial = numbers.of(self._initial)
+        initial = numbers.of(None)
         kept, codes = self._codes(operations, numbers)
         return unique_registers.check(kept, codes, initial, numbers.values)
 
@@ -89,7 +86,7 @@ class Register:
         If there is no failed swap, then offer each value with all operations that involve it.
         """
         numbers = ValueInterner()
-        initial = numbers.of(self._initial)
+        initial = numbers.of(None)
         pairs = [(op, code(op, numbers)) for op in operations if _matters(op)]
         useless = [[op] for op in operations if not _matters(op)]
         watching = [[op] for op, c in pairs if c[0] in (READ, KEPT)]

@@ -42,6 +42,3 @@ class Logs:
         return EventLog(
             storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )
-
-    def statistics(self) -> dict[str, object]:
-        return {"open": len(self._used)}

@@ -64,7 +64,7 @@ def unpack(data: bytes) -> array[int]:
 class BucketTree:
     """The digests of one store. Only `toggle` and `load_page` change them."""
 
-    __slots__ = ("_levels", "_roots", "_stale", "_unsaved", "toggles")
+    __slots__ = ("_levels", "_roots", "_stale", "_unsaved")
 
     def __init__(self) -> None:
         self._levels = [array("Q", bytes(8 * width)) for width in WIDTH]
@@ -72,7 +72,6 @@ class BucketTree:
         self._unsaved = bytearray(PAGES)  # pages changed since the last `take_unsaved`
         self._roots: dict[frozenset[int], int] = {}
         """A cache of `root_of` results."""
-        self.toggles = 0
 
     # --- updates ----------------------------------------------------------------------------------
 
@@ -81,7 +80,6 @@ class BucketTree:
         self._levels[4][bucket] ^= digest
         page = bucket >> 8
         self._stale[page] = self._unsaved[page] = 1
-        self.toggles += 1
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -180,14 +178,6 @@ class BucketTree:
         self._levels[0][0] = _node(upper)
         self._stale = bytearray(PAGES)
         self._roots.clear()
-
-    def statistics(self) -> dict[str, int]:
-        return {
-            "toggles": self.toggles,
-            "stale_pages": sum(self._stale),
-            "unsaved_pages": sum(self._unsaved),
-            "used_buckets": BUCKETS - self._levels[BUCKET_LEVEL].count(0),
-        }
 
 
 def _node(children: array[int]) -> int:

@@ -33,7 +33,6 @@ class ConflictFeed:
         self._bounds: dict[int, tuple[int, int]] = {}
         """Store number -> (first, last) serial."""
         self.written = 0
-        self.dropped = 0
 
     def add(self, held: StoreStates, conflict: Conflict) -> bool:
         """Append a conflict. Return False if it is already in the feed."""
@@ -67,7 +66,6 @@ class ConflictFeed:
             self._disk.delete(CONFLICTS, held.prefix + KNOWN + mark_of(gone))
             self._disk.delete(CONFLICTS, row_key)
         self._bounds[held.number] = (serial + 1, self._bounds[held.number][1])
-        self.dropped += 1
 
     def after(self, held: StoreStates, position: bytes, limit: int) -> list[tuple[bytes, Conflict]]:
         """Return up to `limit` conflicts after `position`. Pass `b""` to start at the oldest."""

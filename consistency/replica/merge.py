@@ -66,7 +66,6 @@ class StateMerger:
         self.pinned: Callable[[str, str], bool] = lambda store, key: False
         """Whether a key's tombstone must be kept because it hides a strong value."""
         self.changes = 0
-        self.dropped = 0
 
     # --- missing keys and the cut -----------------------------------------------------------------
 
@@ -227,7 +226,6 @@ class StateMerger:
                 return False
             held.remove(key)
             self.on_change(name, key)
-            self.dropped += 1
             return True
         if isinstance(state, RegisterState) and state.drop_covered(cut):
             self.changed(held, key, state, group)

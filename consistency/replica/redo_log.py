@@ -262,11 +262,6 @@ class RedoLog:
         """The group of the last record that is not synced yet."""
         return self.group if self._forming else self.group - 1
 
-    def poll(self) -> None:
-        """Check for a finished commit without waiting for the next loop iteration."""
-        if self._busy:
-            self.engine.poll()
-
     # --- trimming ---------------------------------------------------------------------------------
 
     def trim(self, flushed_group: int, acked_position: int) -> OwnRecord | None:

@@ -49,14 +49,13 @@ def key_of_secret(secret: str) -> bytes:
 class TokenSigner:
     """Signs and verifies the tokens of one cluster."""
 
-    __slots__ = ("_head", "_key", "_made")
+    __slots__ = ("_head", "_key")
 
     def __init__(self, cluster: str, key: bytes) -> None:
         if len(key) != KEY_BYTES:
             raise ForgedToken(f"a session key has {KEY_BYTES} bytes, not {len(key)}")
         self._head = bytes((VERSION,)) + cluster_tag(cluster)
         self._key = key
-        self._made = 0
 
     def make(self, past: Past) -> bytes:
         """Encode `past` as a token. Raises `LimitExceeded` if it has too many actors."""
@@ -70,7 +69,6 @@ class TokenSigner:
         for actor in sorted(vector):
             flat += (actor, vector[actor])
         body = self._head + codec.dumps([past.strong, past.stamp, flat])
-        self._made += 1
         return body + self._mac(body)
 
     def read(self, token: object) -> Past:
@@ -86,9 +84,6 @@ class TokenSigner:
 
     def _mac(self, body: bytes) -> bytes:
         return blake2b(body, digest_size=MAC_BYTES, key=self._key).digest()
-
-    def statistics(self) -> dict[str, object]:
-        return {"tokens_made_total": self._made}
 
 
 def check_shape(token: object) -> bytes:

@@ -39,11 +39,9 @@ class HybridClock:
         "_clock",
         "_difference_ms",
         "_drift_max_ms",
-        "_jumps",
         "_last",
         "_monotonic",
         "_offset_ms",
-        "_refused",
         "_slew_at",
         "walls_agree",
     )
@@ -58,8 +56,6 @@ class HybridClock:
         self._checked_at = started
         self._slew_at = started + CHECK_INTERVAL_S
         self._difference_ms = 0.0
-        self._jumps = 0
-        self._refused = 0
         self._last = 0
         self.walls_agree: Callable[[], bool] = lambda: False
         """Returns whether the other hosts' wall clocks agree with this host's."""
@@ -102,7 +98,6 @@ class HybridClock:
                 self._follow_wall(at, wall - own)
                 self._last = stamp
                 return
-            self._refused += 1
             raise ClockAhead(
                 f"a timestamp is {ahead_ms} ms ahead of this host's clock, and the limit is "
                 f"{self._drift_max_ms} ms; synchronise the clocks of the two hosts"
@@ -146,11 +141,6 @@ class HybridClock:
         self._difference_ms = 0.0
         self._checked_at, self._slew_at = at, at + CHECK_INTERVAL_S
 
-    @property
-    def last(self) -> int:
-        """The greatest stamp given or observed."""
-        return self._last
-
     def problem(self) -> str | None:
         """Describe a wall clock jump that this clock has not yet caught up with, or return None."""
         self._slew(self._monotonic())
@@ -163,20 +153,10 @@ class HybridClock:
             f"hybrid clock, which adjusts by {SLEW_MS_PER_S:.0f} ms each second"
         )
 
-    def statistics(self) -> dict[str, float]:
-        """Return the offset from the wall clock, and the numbers of jumps and rejected stamps."""
-        return {
-            "difference_ms": self._difference_ms,
-            "jumps": self._jumps,
-            "refused": self._refused,
-        }
-
     def _slew(self, at: float) -> None:
         """Slew towards the wall clock."""
         passed_s = at - self._checked_at
         difference = self._clock.wall() * 1000.0 - (at * 1000.0 + self._offset_ms)
-        if abs(difference) >= JUMP_MIN_MS > abs(self._difference_ms):
-            self._jumps += 1
         most = SLEW_MS_PER_S * passed_s
         step = max(-most, min(most, difference))
         self._offset_ms += step

@@ -46,16 +46,6 @@ class AgentReads:
         return self._fx.agent_downs
 
     @property
-    def agent_messages(self) -> Sequence[str]:
-        """The keys of the durable agent messages that were written."""
-        return self._fx.agent_messages
-
-    @property
-    def agent_runs(self) -> Sequence[str]:
-        """The keys of the open runs that were written."""
-        return self._fx.agent_runs
-
-    @property
     def agent_taken(self) -> Sequence[str]:
         """Names of agents that were taken over from a host whose lease had ended."""
         return self._fx.agent_taken

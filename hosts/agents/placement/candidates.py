@@ -108,12 +108,10 @@ class Candidates:
         self.choices += 1
         return found
 
-    def find(
-        self, name: str, demand: Requirements, without: Collection[str] = ()
-    ) -> HostView | None:
+    def find(self, name: str, demand: Requirements) -> HostView | None:
         """Like `choose`, but return None if no host has room."""
         pool, counts = self.snapshot()
-        found = pool.find(name, demand, counts, where=self.where, without=without)
+        found = pool.find(name, demand, counts, where=self.where)
         if found is not None:
             self.occupancy.expect(name, found.lease, demand)
             self.choices += 1

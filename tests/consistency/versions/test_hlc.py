@@ -70,7 +70,6 @@ def test_a_jump_of_the_wall_clock_is_reported_and_followed_slowly(jump_s: float)
     after = clock.now()
     assert 9_800 <= wall_ms(after) - wall_ms(first) <= 10_200
     assert "the wall clock jumped" in (clock.problem() or "")
-    assert clock.statistics()["jumps"] == 1
     stamps: list[int] = []
     for _ in range(2000):
         hand.at += 0.5
