@@ -2,7 +2,7 @@
 
 from prometheus_client.exposition import generate_latest
 
-from quorate.core.machine.agents.agent_rows import WATCHED, WATCHER
+from quorate.core.machine.agents.agent_rows import CHILD, LINK, WATCHED, WATCHER
 from quorate.core.machine.expiry import DEADLINE
 from quorate.core.machine.kv import HEADER, stored_key
 from quorate.core.machine.store import KV
@@ -21,12 +21,31 @@ def kv_deadline_ms(machine, key):
     return field - DEADLINE if field >= DEADLINE else None
 
 
+def _related(machine, name, tag):
+    """Return the names in the agent's rows with this tag, in order."""
+    rows = machine._agent_rows
+    life = rows.incarnation_of(name)
+    return [other.decode() for other, _ in rows.rows(life, tag, b"", None)] if life else []
+
+
+def owned_by(machine, owner):
+    """Return the names of the agents that `agent:<name>` or `lease:<id>` owns, in order."""
+    owner_kind, _, owner_id = owner.partition(":")
+    if owner_kind == "agent":
+        return _related(machine, owner_id, CHILD)
+    return [name for kind, name in machine.lease_attached(int(owner_id)) if kind == "agent"]
+
+
+def links_of(machine, name):
+    return _related(machine, name, LINK)
+
+
 def monitors_of(machine, target):
-    return machine._agent_links.names(target, WATCHER)
+    return _related(machine, target, WATCHER)
 
 
 def monitored_by(machine, watcher):
-    return machine._agent_links.names(watcher, WATCHED)
+    return _related(machine, watcher, WATCHED)
 
 
 def exposition(host, names=None):

@@ -53,14 +53,6 @@ class OrMap(Crdt):
         pairs = ((key, self.shown(key)) for key in sorted(self.children))
         return {key: child.value() for key, child in pairs if child is not None}
 
-    def mixed(self) -> list[str]:
-        """List the keys that have live data of more than one kind."""
-        return [
-            key
-            for key, kinds in sorted(self.children.items())
-            if sum(not child.is_empty() for child in kinds.values()) > 1
-        ]
-
     def is_empty(self) -> bool:
         return not any(self.shown(key) for key in self.children)
 

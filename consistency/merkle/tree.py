@@ -131,11 +131,6 @@ class BucketTree:
         self._freshen()
         return pages
 
-    def is_empty(self, partition: int) -> bool:
-        """Whether no key is in the partition."""
-        first = partition * PAGE_BUCKETS
-        return not any(self._levels[BUCKET_LEVEL][first : first + PAGE_BUCKETS])
-
     # --- persistence ------------------------------------------------------------------------------
 
     def page(self, page: int) -> bytes:

@@ -129,17 +129,6 @@ class CausalContext:
                     changed = True
         return changed
 
-    def covers(self, other: CausalContext) -> bool:
-        """Whether every dot of `other` is here."""
-        mine = self.spans
-        for actor, theirs in other.spans.items():
-            spans = mine.get(actor)
-            if spans is None:
-                return False
-            if spans != theirs and union(spans, theirs) != spans:
-                return False
-        return True
-
     def close(self, stable: Mapping[int, int]) -> bool:
         """Fill the gaps up to the stable vector, and return whether there were any.
 

@@ -105,13 +105,6 @@ class Attachments:
         rows = self._fx.scan(ATTACHED, lease_key(lease), lease_key(lease + 1), limit=limit)
         return [(_KINDS[row[8]], row[9:].decode()) for row, _ in rows]
 
-    def attached_of(self, lease: int, kind: int, after: bytes, limit: int) -> list[bytes]:
-        """Return the lease's attached keys of one kind after `after`, in order."""
-        start = _ROW.pack(lease, kind)
-        low = start + after + b"\0" if after else start
-        rows = self._fx.scan(ATTACHED, low, _ROW.pack(lease, kind + 1), limit=limit)
-        return [row[9:] for row, _ in rows]
-
     def take_all(self, lease: int) -> list[tuple[int, bytes]]:
         """Removes the lease and its rows; returns (kind, key) of each, in order."""
         start = lease_key(lease)

@@ -8,13 +8,11 @@ from itertools import islice
 from quorate.core import codec
 from quorate.core.machine.agents.agent_rows import (
     DOWN,
-    LINK,
     REMINDER,
     AgentRows,
     decode,
     number,
 )
-from quorate.core.machine.agents.ownership import AgentLinks, AgentOwners
 from quorate.core.machine.limits import NAMES_PAGE_RECORDS, READ_RECORDS
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import AgentDown, AgentRecord, Reminder
@@ -27,8 +25,6 @@ class AgentReads:
 
     _fx: WriteBatch
     _agent_rows: AgentRows
-    _agent_owners: AgentOwners
-    _agent_links: AgentLinks
 
     # --- what the last applied entry did ----------------------------------------------------------
 
@@ -39,11 +35,6 @@ class AgentReads:
         The reason is "started", "moved", "updated" or "stopped <reason>".
         """
         return self._fx.agent_changes
-
-    @property
-    def agent_downs(self) -> list[AgentDown]:
-        """The new notifications for agents that monitor a stopped agent."""
-        return self._fx.agent_downs
 
     @property
     def agent_taken(self) -> Sequence[str]:
@@ -123,14 +114,6 @@ class AgentReads:
         return self._agent_rows.dying
 
     # --- owners, links, monitors and reminders ----------------------------------------------------
-
-    def owned_by(self, owner: str, *, after: str = "", limit: int = READ_RECORDS) -> list[str]:
-        """Return the names after `after` that `agent:<name>` or `lease:<id>` owns, in order."""
-        return self._agent_owners.owned_by(owner, after, limit)
-
-    def links_of(self, name: str) -> list[str]:
-        """Names of the agents that are linked to this one, in order."""
-        return self._agent_links.names(name, LINK)
 
     def downs_for(self, watcher: str, *, limit: int = READ_RECORDS) -> list[AgentDown]:
         """Return the monitor notifications that the agent has not acknowledged, oldest first."""

@@ -144,20 +144,6 @@ class AgentOwners:
         if life:
             self._rows.remove(life, CHILD, name)
 
-    def owned_by(self, owner: str, after: str, limit: int) -> list[str]:
-        """Return the names of the owner's agents after `after`, in order."""
-        low = after.encode()
-        if not owner.startswith(AGENT_PREFIX):
-            lease = int(owner[_SKIP:])
-            attachments = self._attachments.attached_of(
-                lease, lease_attachments.AGENT_OWNER, low, limit
-            )
-            return [name.decode() for name in attachments]
-        life = self._rows.incarnation_of(owner[_SKIP:])
-        if not life:
-            return []
-        return [name.decode() for name, _ in self._rows.rows(life, CHILD, low, limit)]
-
 
 # --------------------------------------------------------------------------------------------------
 # Stops an agent and cascades the stop to its links, monitors and owned agents.
@@ -390,8 +376,3 @@ class AgentLinks:
         self._fx.event(f"agent.{what}", agent.name, b"", agent.epoch, agent.lease, name.encode())
 
     # --- reads ------------------------------------------------------------------------------------
-
-    def names(self, name: str, tag: bytes) -> list[str]:
-        """Return the names in the agent's rows with this tag, in order."""
-        life = self._rows.incarnation_of(name)
-        return [rest.decode() for rest, _ in self._rows.rows(life, tag, b"", None)] if life else []

@@ -192,7 +192,7 @@ class Scenario:
         held("idempotent", not again.merge(self.read(a)) and self.data(again) == a)
         held("monotone", self.joined(ab, a) == ab == self.joined(a, ab))
         merged = self.read(ab)
-        held("context", all(merged.context.covers(self.read(x).context) for x in (a, b)))
+        held("context", not any(merged.context.copy().join(self.read(x).context) for x in (a, b)))
         held("round trip", all(self.data(self.read(x)) == x for x in (a, b, c, ab)))
         for bytes_max in (1, 40):
             held("portions = whole", self.joined_by_portions(a, b, bytes_max) == ab)

@@ -150,7 +150,8 @@ def test_a_key_of_a_map_has_one_kind() -> None:
     assert dumps(pair.a.wire()) == before
     pair.do(pair.b, "update", "key", "pn_counter", "increment", [5])
     assert pair.meet() == {"key": 5}  # made as two kinds apart: the same one everywhere
-    assert pair.a.mixed() == ["key"]  # type: ignore[attr-defined]
+    kinds = pair.a.children["key"].values()  # type: ignore[attr-defined]
+    assert [child.is_empty() for child in kinds] == [False, False]
     pair.do(pair.a, "remove", "key")
     assert pair.meet() == {}
     pair.do(pair.a, "update", "key", "or_set", "add", [2])

@@ -53,7 +53,7 @@ def test_the_order_of_changes_and_the_moments_of_looking_do_not_matter(
 def test_adding_and_removing_a_key_restores_the_tree(toggles: list[tuple[int, int]]) -> None:
     tree = tree_of(toggles + toggles)
     assert tree.root() == 0 and not any(tree.level(4))
-    assert all(tree.is_empty(partition) for partition in range(256))
+    assert not any(list(tree.used_buckets(partition)) for partition in range(256))
 
 
 def test_a_change_shows_on_its_own_path_and_nowhere_else() -> None:

@@ -36,7 +36,6 @@ def test_a_context_is_a_set_of_dots(
     one, dots = build(first)
     two, others = build(second)
     assert read(one) == dots
-    assert one.covers(two) == (dots >= others)
     assert {a: one.high(a) for a in range(1, 4)} == {
         a: max([s for b, s in dots if a == b], default=0) for a in range(1, 4)
     }

@@ -14,7 +14,7 @@ from tests.core.machine import properties
 from tests.core.machine.agent_tools import ANN, BOB, SPACE, alive, commit, lives, start, two_hosts
 from tests.core.machine.agent_workload import random_agent
 from tests.core.machine.support import check_agents
-from tests.inspection import monitors_of
+from tests.inspection import monitors_of, owned_by
 
 
 def only_the_present_epoch_writes(machine_class: type[Machine]) -> None:
@@ -124,7 +124,7 @@ def a_new_life_knows_nothing_of_the_old_one(machine_class: type[Machine]) -> Non
     assert machine.reminders("cart") == []
     assert machine.downs_for("cart") == []
     assert monitors_of(machine, "target") == []
-    assert machine.owned_by("agent:cart") == []
+    assert owned_by(machine, "agent:cart") == []
 
 
 def same_everywhere(machine_class: type[Machine]) -> None:

@@ -13,6 +13,7 @@ from quorate.core.machine import commands as c
 from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.machine import Machine
 from tests.core.machine.dict_store import DictStore
+from tests.inspection import owned_by
 
 PUTS = 300
 ENTRIES = 300
@@ -116,7 +117,7 @@ def measure_agents() -> None:
     print(f"agent_stop: {sum(spent) / len(spent):.2f} us")
     for page in pages[-40:]:
         log.run([a.agent_own(name, "agent:cart:user:7") for name in page])
-    owned = len(log.machine.owned_by("agent:cart:user:7", limit=1 << 20))
+    owned = len(owned_by(log.machine, "agent:cart:user:7"))
     spent_us = log.run([a.agent_stop("cart:user:7")])
     print(f"a death with {owned} owned agents: {spent_us / 1e3:.1f} ms")
 

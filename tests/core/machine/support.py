@@ -9,7 +9,7 @@ from quorate.core.machine.machine import Machine
 from tests.core.machine.agent_model import AgentModel
 from tests.core.machine.agent_workload import AGENTS, KEYS, LEASES, SPACE, random_agent
 from tests.core.machine.harness import MachineHarness
-from tests.inspection import monitored_by, monitors_of
+from tests.inspection import links_of, monitored_by, monitors_of, owned_by
 
 
 def plain(record: Any) -> list[Any] | None:
@@ -35,7 +35,7 @@ def assert_same_agents(machine: Machine, model: AgentModel) -> None:
     for name in AGENTS:
         assert plain(machine.agent(name)) == rows.get(name)
         linked = [pair[pair[0] == name] for pair in model.links if name in pair]
-        assert machine.links_of(name) == sorted(linked)
+        assert links_of(machine, name) == sorted(linked)
         assert monitors_of(machine, name) == sorted(w for w, t in model.monitors if t == name)
         assert monitored_by(machine, name) == sorted(t for w, t in model.monitors if w == name)
         downs = [down for down in model.downs if down[0] == name]
@@ -47,7 +47,7 @@ def assert_same_agents(machine: Machine, model: AgentModel) -> None:
         assert_owns(machine, rows, f"lease:{lease}")
         record = machine.lease(lease)
         if record is not None:
-            assert record.attached == len(machine.owned_by(f"lease:{lease}"))
+            assert record.attached == len(owned_by(machine, f"lease:{lease}"))
     placed = [(lease, [n for n, row in rows.items() if row[4] == lease]) for lease in (0, *LEASES)]
     for lease, names in placed:
         assert [record.name for record in machine.agents_on(lease)] == names
@@ -61,13 +61,13 @@ def assert_same_agents(machine: Machine, model: AgentModel) -> None:
 
 
 def assert_owns(machine: Machine, rows: dict[str, list[Any]], owner: str) -> None:
-    assert machine.owned_by(owner) == [name for name, row in rows.items() if owner in row[9]]
+    assert owned_by(machine, owner) == [name for name, row in rows.items() if owner in row[9]]
 
 
 def assert_same_events(machine: Machine, model: AgentModel, downs_before: int) -> None:
     changes = [(name, plain(record), why) for name, record, why in machine.agent_changes]
     assert changes == model.changes
-    down_seqs = [down.seq for down in machine.agent_downs]
+    down_seqs = [down.seq for down in machine.effects.agent_downs]
     assert down_seqs == list(range(downs_before + 1, model.downs_ever + 1))
 
 

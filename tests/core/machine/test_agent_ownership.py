@@ -22,6 +22,7 @@ from tests.core.machine.agent_tools import (
     why,
 )
 from tests.core.machine.harness import MachineHarness
+from tests.inspection import owned_by
 
 
 def test_an_agent_ends_with_its_last_owner() -> None:
@@ -104,7 +105,9 @@ def test_an_owner_that_moves_keeps_its_agents() -> None:
     start(harness, "worker", "agent:boss", lease=BOB)
     harness.do(a.agent_bind("boss", boss.epoch, "bob", BOB, "move"))
     harness.do(c.lease_revoke(ANN))
-    assert lives(harness, "boss", "worker") and harness.machine.owned_by("agent:boss") == ["worker"]
+    assert lives(harness, "boss", "worker") and owned_by(harness.machine, "agent:boss") == [
+        "worker"
+    ]
 
 
 def test_a_host_that_is_cut_off_does_not_end_what_its_agents_own() -> None:
@@ -115,7 +118,7 @@ def test_a_host_that_is_cut_off_does_not_end_what_its_agents_own() -> None:
     harness.do(c.lease_revoke(ANN))
     assert lives(harness, "boss", "worker")
     harness.do(a.agent_bind("boss", boss.epoch, "bob", BOB, "take"))
-    assert harness.machine.owned_by("agent:boss") == ["worker"]
+    assert owned_by(harness.machine, "agent:boss") == ["worker"]
 
 
 def test_an_owner_that_dies_during_the_start_starts_nothing() -> None:
@@ -187,9 +190,9 @@ def test_a_monitor_gets_one_notice_that_stays_until_acknowledged() -> None:
     assert harness.do(a.agent_monitor("watcher", "target"))[1] is False
     harness.do(a.agent_stop("target", reason="x"))
     down = AgentDown("watcher", 1, "target", "x")
-    assert harness.machine.agent_downs == [down]
+    assert harness.machine.effects.agent_downs == [down]
     harness.restart()
-    assert harness.machine.agent_downs == [], "of an entry"
+    assert harness.machine.effects.agent_downs == [], "of an entry"
     assert harness.machine.downs_for("watcher") == [down], "it stays until acknowledged"
     start(harness, "target")
     harness.do(a.agent_stop("target"))
@@ -202,7 +205,7 @@ def test_monitoring_a_missing_agent_notifies_at_once() -> None:
     harness = two_hosts()
     start(harness, "watcher")
     harness.do(a.agent_monitor("watcher", "nobody"))
-    assert harness.machine.agent_downs == [AgentDown("watcher", 1, "nobody", "not_found")]
+    assert harness.machine.effects.agent_downs == [AgentDown("watcher", 1, "nobody", "not_found")]
     assert harness.do(a.agent_monitor("nobody", "watcher")) == results.NOT_FOUND
 
 

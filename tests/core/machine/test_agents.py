@@ -23,7 +23,7 @@ from tests.core.machine.agent_tools import (
     why,
     written,
 )
-from tests.inspection import monitors_of
+from tests.inspection import links_of, monitors_of, owned_by
 
 
 def test_a_name_is_unique_and_the_policy_decides_a_conflict() -> None:
@@ -61,10 +61,10 @@ def test_a_name_is_free_straight_after_death_and_the_old_state_is_hidden() -> No
     new = alive(harness, "cart")
     assert new.epoch > old.epoch and new.reminders == 0
     machine = harness.machine
-    assert machine.reminders("cart") == machine.downs_for("cart") == machine.links_of("cart") == []
-    assert monitors_of(machine, "friend") == machine.owned_by("agent:cart") == []
+    assert machine.reminders("cart") == machine.downs_for("cart") == links_of(machine, "cart") == []
+    assert monitors_of(machine, "friend") == owned_by(machine, "agent:cart") == []
     harness.do(a.agent_stop("friend"))
-    assert harness.machine.agent_downs == [], "the old life watched, not the new one"
+    assert harness.machine.effects.agent_downs == [], "the old life watched, not the new one"
     assert lives(harness, "cart")
 
 

@@ -236,7 +236,7 @@ class MiniEngine:
             else:
                 activation.take(record)
         for listener in self.listeners:
-            listener(list(changes), list(machine.agent_downs))
+            listener(list(changes), list(machine.effects.agent_downs))
 
     def let_go(self, name: str) -> None:
         """Deactivate the agent, as a passivation, a move or a loss does."""
