@@ -202,10 +202,12 @@ class StrongPlane:
 
         If `version` is 0 or more, raises `Refused` unless the key has exactly that version.
         """
-        write, answer = await self._try(store, key, value, floor, version, timeout_s, request_id)
-        if write is None:
+        index, term, answer = await self.propose(
+            store, key, value, floor, version, timeout_s, request_id
+        )
+        if results.is_failed(answer):
             raise_refusal(store, key, answer)
-        return write
+        return StrongWrite(term, index, answer[1], answer[2])
 
     async def cas(
         self,
@@ -271,11 +273,11 @@ class StrongPlane:
             if not done:
                 value, version = change(record.value), record.version
             left = until - clock.monotonic()
-            write, answer = await self._try(
+            index, term, answer = await self.propose(
                 store, key, value, floor(), version, max(left, 0), request_id, tries
             )
-            if write is not None:
-                return write
+            if not results.is_failed(answer):
+                return StrongWrite(term, index, answer[1], answer[2])
             if results.failure_code(answer) != "compare_failed":
                 results.raise_for(answer, f"store {store!r}, key {key!r}")
             self._counts["conflicts"] += 1
@@ -289,25 +291,6 @@ class StrongPlane:
                     "the deadline; nothing was changed"
                 )
             record = await self.read(store, key, left)
-
-    async def _try(
-        self,
-        store: str,
-        key: str,
-        value: bytes | None,
-        floor: int,
-        version: int,
-        timeout_s: float,
-        request_id: str,
-        tries: int = -1,
-    ) -> tuple[StrongWrite | None, Any]:
-        """Propose one command. Return the write (None if it failed) and the raw result."""
-        index, term, answer = await self.propose(
-            store, key, value, floor, version, timeout_s, request_id, tries
-        )
-        if results.is_failed(answer):
-            return None, answer
-        return StrongWrite(term, index, answer[1], answer[2]), answer
 
     def propose(
         self,

@@ -149,16 +149,20 @@ def faults_of(events: Iterable[Mapping[str, Any]], zero_s: float) -> list[Fault]
     return spans({**event, "t": event["t"] - zero_s} for event in events)
 
 
+def _json_object(text: str) -> dict[str, Any] | None:
+    try:
+        body: Any = json.loads(text)
+    except (ValueError, RecursionError):
+        return None
+    return cast("dict[str, Any]", body) if isinstance(body, dict) else None
+
+
 def _run(text: str, notes: list[str]) -> dict[str, Any]:
     if not text.strip():
         notes.append("run.json is missing")
         return {}
-    try:
-        body: Any = json.loads(text)
-    except (ValueError, RecursionError):
-        body = None
-    if isinstance(body, dict):
-        return cast("dict[str, Any]", body)
+    if (body := _json_object(text)) is not None:
+        return body
     notes.append("run.json cannot be read and was left out")
     return {}
 
@@ -272,11 +276,7 @@ def _fault_events(rows: Iterable[str], notes: list[str]) -> Iterator[dict[str, A
     for row in rows:
         if not row.strip():
             continue
-        try:
-            body: Any = json.loads(row)
-        except (ValueError, RecursionError):
-            body = None
-        event = cast("dict[str, Any]", body) if isinstance(body, dict) else {}
+        event = _json_object(row) or {}
         time = event.get("t", event.get("time"))
         if not isinstance(time, int | float) or isinstance(time, bool) or "name" not in event:
             left_out += 1

@@ -115,10 +115,7 @@ class KeyValue:
         return [(_named(list(names[part])), ops) for part, ops in parts.items()]
 
     def compile(self, operations: Sequence[Operation]) -> Compiled:
-        slots: dict[Any, int] = {}
-        for op in operations:
-            for key in keys_of(op):
-                slots.setdefault(key, len(slots))
+        slots = _slots(operations)
         kept = [op for op in operations if op.outcome != "fail"]
         codes = [_code(op, slots) for op in kept]
         useful = _useful(kept, codes)
@@ -135,10 +132,7 @@ class KeyValue:
         """Find reads of values that no operation tried to write."""
         attempted: set[Hashable] = {None}
         codes: list[tuple[Operation, KvCode]] = []
-        slots: dict[Any, int] = {}
-        for op in operations:
-            for key in keys_of(op):
-                slots.setdefault(key, len(slots))
+        slots = _slots(operations)
         for op in operations:
             if op.outcome != "fail":
                 codes.append((op, code := _code(op, slots)))
@@ -253,6 +247,12 @@ def _branches(op: Operation) -> tuple[list[list[Any]], list[list[Any]], list[lis
         if do[0] not in ("put", "get", "delete") or len(do) != (3 if do[0] == "put" else 2):
             raise malformed(op, f"{wanted}, not {show(do)}")
     return compares, then, otherwise
+
+
+def _slots(operations: Sequence[Operation]) -> dict[Any, int]:
+    """Number the keys in the order of their first use."""
+    keys = dict.fromkeys(key for op in operations for key in keys_of(op))
+    return {key: slot for slot, key in enumerate(keys)}
 
 
 def _code(op: Operation, slots: dict[Any, int]) -> KvCode:

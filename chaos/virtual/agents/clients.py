@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 from quorate.chaos.virtual.agents.actors import START_FAILS, PlannedError, Worker
@@ -58,14 +59,14 @@ class Clients:
         """The timeout of each call."""
         self._open: dict[tuple[str, int], dict[int, AgentCall]] = {}
         self._menu: list[tuple[Callable[[], None], int]] = [
-            (self._ask, 30),
-            (self._burst, 8),
-            (self._relay, 6),
-            (self._start, 2 * mix.lives_weight),
+            (partial(self._from_any_host, self._ask), 30),
+            (partial(self._from_any_host, self._burst), 8),
+            (partial(self._from_any_host, self._relay), 6),
+            (partial(self._from_any_host, self._start), 2 * mix.lives_weight),
             (self._race, 2),
-            (self._stop, mix.lives_weight),
-            (self._move, mix.moves_weight),
-            (self._whereis, 3),
+            (partial(self._from_any_host, self._stop), mix.lives_weight),
+            (partial(self._from_any_host, self._move), mix.moves_weight),
+            (partial(self._from_any_host, self._whereis), 3),
         ]
 
     # --- scheduling -------------------------------------------------------------------------------
@@ -93,9 +94,9 @@ class Clients:
 
     # --- one call ---------------------------------------------------------------------------------
 
-    def _place(self) -> Machine | None:
-        serving = self.serving()
-        return self._rng.choice(serving) if serving else None
+    def _from_any_host(self, operation: Callable[[Machine], None]) -> None:
+        if serving := self.serving():
+            operation(self._rng.choice(serving))
 
     def serving(self) -> list[Machine]:
         """Return the machines that have a running host."""
@@ -174,10 +175,8 @@ class Clients:
     def _source(self, host: Machine) -> str:
         return f"program {host.id}.{host.lives}"
 
-    def _ask(self) -> None:
-        host = self._place()
-        if host is not None:
-            self.ask(host, self._rng.choice(self.names), self._work_plan())
+    def _ask(self, host: Machine) -> None:
+        self.ask(host, self._rng.choice(self.names), self._work_plan())
 
     def ask(self, host: Machine, name: str, plan: dict[str, Any]) -> AgentCall:
         """Call an agent from `host` and record the reply."""
@@ -200,31 +199,22 @@ class Clients:
 
         return self.do(host, "tell", name, work, plan)
 
-    def _burst(self) -> None:
+    def _burst(self, host: Machine) -> None:
         """Send several messages at once, to test their order."""
-        host = self._place()
-        if host is None:
-            return
         name = self._rng.choice(self.names)
         for _ in range(self._rng.randint(2, 5)):
             plan = {"strong": self._rng.random() < 0.3}
             (self.ask if self._rng.random() < 0.5 else self.tell)(host, name, plan)
 
-    def _relay(self) -> None:
+    def _relay(self, host: Machine) -> None:
         """Have an agent send messages to other agents during its turn."""
-        host = self._place()
-        if host is None:
-            return
         rows = [
             (self._rng.choice(self.names), next(self._record.ids), {"strong": False})
             for _ in range(self._rng.randint(1, 3))
         ]
         self.ask(host, self._rng.choice(self.names), {"relay": [list(row) for row in rows]})
 
-    def _whereis(self) -> None:
-        host = self._place()
-        if host is None:
-            return
+    def _whereis(self, host: Machine) -> None:
         name = self._rng.choice(self.names)
 
         async def whereis(host: Machine, call: AgentCall) -> Any:
@@ -237,11 +227,9 @@ class Clients:
 
     # --- lifecycle --------------------------------------------------------------------------------
 
-    def _start(self) -> None:
-        host = self._place()
-        if host is not None:
-            policy = self._rng.choice(ON_CONFLICT)
-            self.start_on(host, self._rng.choice(self.names), policy)
+    def _start(self, host: Machine) -> None:
+        policy = self._rng.choice(ON_CONFLICT)
+        self.start_on(host, self._rng.choice(self.names), policy)
 
     def start_on(self, host: Machine, name: str, policy: Policy) -> AgentCall:
         """Start an agent from `host`."""
@@ -267,10 +255,7 @@ class Clients:
             self.start_on(host, name, "use_existing")
             self.ask(host, name, {"strong": True})
 
-    def _stop(self) -> None:
-        host = self._place()
-        if host is None:
-            return
+    def _stop(self, host: Machine) -> None:
         name = self._rng.choice(self.names)
 
         async def stop(host: Machine, call: AgentCall) -> bool:
@@ -279,12 +264,8 @@ class Clients:
 
         self.do(host, "stop", name, stop, {})
 
-    def _move(self) -> None:
-        host = self._place()
-        if host is not None:
-            self.move(
-                host, self._rng.choice(self.names), self._rng.choice(list(self._world.machines))
-            )
+    def _move(self, host: Machine) -> None:
+        self.move(host, self._rng.choice(self.names), self._rng.choice(list(self._world.machines)))
 
     def move(self, host: Machine, name: str, to: str) -> AgentCall:
         """Request the move of an agent from a client on `host`."""

@@ -52,8 +52,8 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreClus
     seen: list[bytes | None] = []
 
     class Busy(StrongPlane):
-        async def _try(self, *args: Any) -> Any:
-            return None, failed("compare_failed", [7, 7])
+        async def propose(self, *args: Any) -> Any:
+            return 1, 1, failed("compare_failed", [7, 7])
 
     busy = Busy(harness.hosts[0].group, lambda floor: floor + 1)
 
