@@ -97,10 +97,6 @@ class Exchange:
         self._scheduler.call_soon(lambda: self._hashing.then(names, lambda: self._begin(session)))
         return True
 
-    def is_busy(self, peer: str) -> bool:
-        """Whether an exchange with `peer` that began here is running."""
-        return any(session.peer == peer for session, _ in self._sessions.values())
-
     @property
     def states_served(self) -> int:
         """How many key states, and parts of large ones, peers have fetched from this host."""

@@ -145,11 +145,6 @@ def ranking(hosts: Iterable[str], partition: int) -> tuple[str, ...]:
     return tuple(sorted(hosts, key=lambda host: (-weights(host)[partition], host)))
 
 
-def owners(ring: Ring, partition: int, replicas: int) -> tuple[str, ...]:
-    """Return the owners of a partition under the ring's current hosts, in rank order."""
-    return ranking(ring.hosts, partition)[:replicas]
-
-
 # --- look-up tables -------------------------------------------------------------------------------
 
 

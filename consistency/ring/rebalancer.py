@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
 from quorate.consistency.ring import missing_shards
 from quorate.consistency.ring.context import RebalancerConfig, RebalancerHooks, RingContext
@@ -185,10 +184,6 @@ class Rebalancer:
             waiting, self._drained = self._drained, []
             for done in waiting:
                 done()
-
-    def reports(self) -> list[Report]:
-        """The last exchanges begun here, oldest first."""
-        return list(self._site.reports)
 
     def statistics(self) -> dict[str, object]:
         return {

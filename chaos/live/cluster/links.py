@@ -17,7 +17,6 @@ from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, Toxip
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
 from quorate.core.tasks import shield
-from quorate.core.wire.port_allocator import free_ports
 
 Pair = tuple[str, str]
 """(sender, receiver). The sender opens the connection."""
@@ -215,20 +214,6 @@ class ProxyLinks(Links):
         for proxy in self._proxies.values():
             self._server.remember(proxy)
         await self._server.api.populate(list(self._proxies.values()))
-
-    async def add(self, pair: Pair, address: str) -> str:
-        """Add a link from a client to a host at `address`, and return the address to connect to.
-
-        The first item of `pair` is any name for the client. The link supports the usual faults.
-        """
-        if pair in self._state:
-            raise UsageError(f"there is a link {pair!r} already")
-        [port] = free_ports(1)
-        proxy = Proxy(proxy_name(pair), f"127.0.0.1:{port}", address)
-        self._server.remember(proxy)
-        await self._server.api.create_proxy(proxy)
-        self._proxies[pair], self._state[pair] = proxy, OPEN
-        return proxy.listen
 
     async def close(self) -> None:
         """Delete the proxies, ignoring errors from the server."""

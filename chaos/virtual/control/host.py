@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -51,9 +53,9 @@ class BaseClock:
 class SimTransport(Transport):
     """A PySyncObj transport over the simulated network."""
 
-    def __init__(self, host_id: str, send: Callable[[str, bytes], bool]) -> None:
+    def __init__(self, send: Callable[[str, bytes], bool]) -> None:
         super().__init__(None, None, [])
-        self._host_id, self._send = host_id, send
+        self._send = send
         self._peers: dict[str, Node] = {}
         self._connected: set[str] = set()
 
@@ -110,7 +112,6 @@ class UnpatchedMachine:
         self.incarnation: Incarnation | None = None
         self.hardware = MachineClock(queue, skew_s=0.0, rate=1.0)
         self.calls = True
-        self.exceptions = 0
         network.add(self)
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -119,9 +120,7 @@ class UnpatchedMachine:
         self.incarnation = incarnation = Incarnation(
             self._queue, clock_rate=1.0, clock_offset_s=0.0
         )
-        self.transport = SimTransport(
-            self.id, lambda peer, payload: self._network.send(self.id, peer, payload)
-        )
+        self.transport = SimTransport(partial(self._network.send, self.id))
         self._clock.host = self.id
         others = [Node(other) for other in self._ids if other != self.id]
         conf = {"autoTick": False, "useFork": False, **self._conf}
@@ -135,12 +134,10 @@ class UnpatchedMachine:
         self._network.on_started(self.id)
 
     def _guard(self, act: Callable[[], object]) -> None:
-        """Run `act` and count its exceptions, which PySyncObj's own thread would log and ignore."""
+        """Run `act` and ignore its exceptions, as PySyncObj's own thread does."""
         self._clock.host = self.id
-        try:
+        with suppress(Exception):
             act()
-        except Exception:
-            self.exceptions += 1
 
     def _tick(self, incarnation: Incarnation) -> None:
         self._guard(lambda: self.object.doTick(0))

@@ -27,7 +27,6 @@ from quorate.chaos.virtual.programs.history import HISTORIES, History, Violation
 from quorate.chaos.virtual.programs.interpreter import Runner
 from quorate.chaos.virtual.programs.report import report
 from quorate.chaos.virtual.programs.set_order import seeded_set_order
-from quorate.chaos.virtual.programs.syntax import walk
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
@@ -76,7 +75,6 @@ class Verdict:
 
     seed: int
     violations: list[Violation]
-    statements: int
     counts: Counter[str]
     report: str
 
@@ -264,4 +262,4 @@ class _Simulation:
             counts["virtual seconds"] = round(self._world.now)
         wanted = violations or seed in self._options.reported
         text = report(history, str(self._setup), faults, violations) if wanted else ""
-        return Verdict(seed, violations, len(list(walk(history.program.body))), counts, text)
+        return Verdict(seed, violations, counts, text)

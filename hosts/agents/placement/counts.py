@@ -54,11 +54,6 @@ class Counts:
                 if not group:
                     del self.groups[demand.spread]
 
-    def drop(self, lease: int) -> None:
-        """Remove the agent count and the reservations of a lease."""
-        self.agents.pop(lease, None)
-        self.reserved.pop(lease, None)
-
     def used(self, lease: int, name: str) -> float:
         """Return the reserved amount of a resource."""
         reserved = self.reserved.get(lease)

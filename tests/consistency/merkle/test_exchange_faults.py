@@ -133,7 +133,7 @@ def test_exchanges_with_one_peer_are_few_and_none_begins_after_the_end() -> None
     pair.fill(10)
     first, second = pair.begin(), pair.begin()
     assert not pair.exchanges["a"].start("b", None, range(256), lambda report: None)
-    assert pair.exchanges["a"].is_busy("b")
+    assert pair.exchanges["a"].statistics()["running"] == 2
     pair.exchanges["a"].stop()
     assert [reports[0].why for reports in (first, second)] == ["stopped", "stopped"]
     assert not pair.exchanges["a"].start("b", None, range(256), lambda report: None)

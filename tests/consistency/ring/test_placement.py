@@ -15,7 +15,6 @@ from quorate.consistency.ring.placement import (
     Placement,
     Ring,
     bucket_of,
-    owners,
     partition_of,
     point,
     ranking,
@@ -23,6 +22,10 @@ from quorate.consistency.ring.placement import (
 from quorate.core.errors import UsageError
 
 HOSTS = tuple(f"host-{number}" for number in range(8))
+
+
+def owners(ring: Ring, partition: int, replicas: int) -> tuple[str, ...]:
+    return ranking(ring.hosts, partition)[:replicas]
 
 
 def destinations(ring: Ring, partition: int, replicas: int) -> tuple[str, ...]:

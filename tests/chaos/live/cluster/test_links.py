@@ -94,23 +94,6 @@ async def test_the_other_direction_goes_on(
         assert await say(reader, writer, b"hello") == b"hello"
 
 
-async def test_a_client_gets_a_link_of_its_own(
-    links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
-) -> None:
-    async with echo() as admin:
-        at = await links.add(("client", "a"), admin)
-        with pytest.raises(UsageError, match="already"):
-            await links.add(("client", "a"), admin)
-        await links.apply({("client", "a"): Condition("refused")})
-        with pytest.raises(ConnectionError):
-            async with dialled(at):
-                pass
-        await links.heal()
-        async with dialled(at) as (reader, writer):
-            assert await say(reader, writer, b"hello") == b"hello"
-    assert links.pairs == (("a", "b"), ("b", "a"))
-
-
 async def test_from_one_condition_to_another(
     links: ProxyLinks, server: ToxiproxyServer, /, toxiproxy_binary: Path
 ) -> None:

@@ -131,7 +131,8 @@ def test_the_agents_of_a_dead_host_are_spread_over_all_others(
     placed = place_all(names(agents, str(salt)), pool, counts)
     dead = pool.by_id["h0"].lease
     lost = [name for name, view in placed.items() if view.lease == dead]
-    counts.drop(dead)
+    counts.agents.pop(dead, None)
+    counts.reserved.pop(dead, None)
     left = HostPool(hosts(number + 1)[1:])
     place_all(lost, left, counts)
     check_bound(left, counts)

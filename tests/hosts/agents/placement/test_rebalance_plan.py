@@ -57,7 +57,8 @@ class Place:
         """Other hosts, or the same ones that look different; what was on those that left is
         gone."""
         for one in set(self.agents) - {view.id for view in views}:
-            self.counts.drop(self.pool.by_id[one].lease)
+            self.counts.agents.pop(self.pool.by_id[one].lease, None)
+            self.counts.reserved.pop(self.pool.by_id[one].lease, None)
             del self.agents[one]
         self.pool = HostPool(views)
         for view in views:
