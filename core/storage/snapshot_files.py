@@ -98,22 +98,17 @@ class SnapshotStore:
         self._exporting = True
         temporary = self._folder / _EXPORTING
         about = partial(manifest_of, index=index, term=term, config=config)
-        engine.copy_to(temporary, partial(self._on_copied, temporary, about, done))
+        describe = partial(self._describe, temporary, about)
+        engine.copy_to(temporary, partial(self._on_copied, describe, done))
 
     def _on_copied(
-        self,
-        temporary: Path,
-        about: Callable[..., Manifest],
-        done: ExportDone,
-        error: Exception | None,
+        self, describe: Callable[[], Manifest], done: ExportDone, error: Exception | None
     ) -> None:
         if error is not None or self._closed:
             self._exporting = False
             done(None, error or Stopped("the host is stopping"))
             return
-        self._worker.run(
-            partial(self._describe, temporary, about), partial(self._on_exported, done)
-        )
+        self._worker.run(describe, partial(self._on_exported, done))
 
     def _describe(self, temporary: Path, about: Callable[..., Manifest]) -> Manifest:
         """Hash the copy, rename it and write its manifest. Runs on the worker thread."""

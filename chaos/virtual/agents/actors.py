@@ -29,8 +29,6 @@ class AgentProcess:
     """One process that runs agents."""
 
     host: str
-    incarnation: int
-    """The number of this process on its machine."""
     process: Incarnation
     loop: Any
     queue: EventQueue
@@ -116,7 +114,6 @@ class Worker(Agent):
             life=self.life,
             epoch=self.epoch,
             host=site.host,
-            incarnation=site.incarnation,
             source=source,
             number=number,
             message=message,

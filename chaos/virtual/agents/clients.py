@@ -111,7 +111,6 @@ class Clients:
             next(self._record.ids),
             kind,
             host.id,
-            host.lives,
             name,
             now,
             now + self.deadline_s,

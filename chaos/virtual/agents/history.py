@@ -22,7 +22,6 @@ class AgentCall:
     id: int
     kind: str
     host: str
-    incarnation: int
     name: str
     called: float
     deadline: float
@@ -41,7 +40,6 @@ class TurnRow:
     life: int
     epoch: int
     host: str
-    incarnation: int
     source: Source
     number: int
     message: int

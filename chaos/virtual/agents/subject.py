@@ -92,7 +92,6 @@ class AgentsSubject(Subject):
         watch_messages(machine, lambda message: self.watch.on_message(machine, message))
         site = AgentProcess(
             host=machine.id,
-            incarnation=machine.lives,
             process=incarnation,
             loop=machine.loop,
             queue=self.world.queue,

@@ -35,7 +35,6 @@ class CriticalSection:
     """One critical section in progress."""
 
     machine: Machine
-    incarnation: int
     lock: Lock
     token: int
 
@@ -65,7 +64,7 @@ class LockClients:
             lock, holding = host.lock(name, ttl=rng.choice(TTLS_S), timeout=3.0), None
             try:
                 async with lock:
-                    holding = CriticalSection(machine, machine.lives, lock, lock.token)
+                    holding = CriticalSection(machine, lock, lock.token)
                     self._enter(name, holding)
                     try:
                         await asyncio.sleep(rng.uniform(0.0, 1.0))
