@@ -15,7 +15,7 @@ import json
 import os
 import sys
 from datetime import timedelta
-from typing import Any, ClassVar
+from typing import Any
 
 import uvloop
 from casty import ActorSystem, Cluster
@@ -31,8 +31,6 @@ ASK_TIMEOUT_S = 10.0
 
 class CastyCommands(AgentCommands):
     """The commands that a casty node accepts."""
-
-    commands: ClassVar[tuple[str, ...]] = (*AgentCommands.commands, "ready", "drain")
 
     def __init__(self, system: Any, settings: dict[str, Any]) -> None:
         self.system = system

@@ -10,7 +10,7 @@ import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from typing import Any, ClassVar
+from typing import Any
 
 from quorate.bench.load.closed_loop import Load, answer_load, call_each
 from quorate.bench.load.failover_calls import AgentProber
@@ -26,9 +26,6 @@ TIMED_SHARE = 64
 
 class AgentCommands(ABC):
     """The commands that a process of an agent system accepts from the harness."""
-
-    commands: ClassVar[tuple[str, ...]] = ("make", "agent_load", "spawn")
-    commands += ("settle", "look_up", "watch", "hurry", "watched", "unwatch")
 
     _watch: AgentProber | None = None
 

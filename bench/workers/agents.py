@@ -26,9 +26,6 @@ METHODS = {"ask": "ask_number", "once": "ask_number"}
 class AgentHostCommands(AgentCommands, HostCommands):
     """The commands that a host with agents accepts."""
 
-    commands = (*AgentCommands.commands, *HostCommands.commands)
-    commands += ("step_load", "drain", "undrain", "stop_agents", "fill_state", "moves")
-
     def __init__(self, host: quorate.Host) -> None:
         super().__init__(host)
         self.agents = host.agents

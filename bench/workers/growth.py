@@ -42,15 +42,6 @@ def item(number: int, count: int) -> int:
 class GrowthCommands(StoreCommands, AgentHostCommands):
     """The commands of the growth benchmark."""
 
-    commands = (
-        *StoreCommands.commands,
-        *AgentHostCommands.commands,
-        "prepare",
-        "add_learner",
-        "put_in",
-        "use",
-    )
-
     async def prepare(self, command: Command) -> Any:
         """Define the store and start the agents that will be called."""
         self.grown = self.host.store(STORE)

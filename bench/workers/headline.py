@@ -9,5 +9,3 @@ from quorate.bench.workers.topics import TopicCommands
 
 class HeadlineCommands(AgentHostCommands, StoreCommands, TopicCommands):
     """Accepts the loads on keys, stores, agents, topics and queues."""
-
-    commands = (*AgentHostCommands.commands, *StoreCommands.commands, *TopicCommands.commands)

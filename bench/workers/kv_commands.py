@@ -12,7 +12,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any
 
 import quorate
 from quorate.bench.load.closed_loop import answer_load, call_each, closed_loop
@@ -28,9 +28,6 @@ CLIENTS_MAX = 100
 
 class HostCommands:
     """The commands that a host accepts."""
-
-    commands: ClassVar[tuple[str, ...]] = ("ready", "status", "totals", "count_calls")
-    commands += ("load", "flood", "first_write", "transfer", "fill")
 
     def __init__(self, host: quorate.Host) -> None:
         self.host = host

@@ -18,8 +18,6 @@ KEYS = 100
 class OverloadCommands(AgentHostCommands):
     """Accepts a closed or an open loop of `kv.put` or of calls to a slow agent."""
 
-    commands = (*AgentHostCommands.commands, "overload")
-
     async def overload(self, command: Command) -> dict[str, Any]:
         """Run one load.
 

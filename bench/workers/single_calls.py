@@ -44,10 +44,6 @@ async def _until(due_ns: int) -> None:
 class ProbeCommands(StoreCommands):
     """Adds commands that measure individual calls to `StoreCommands`."""
 
-    commands = (*StoreCommands.commands, "pace", "fill_strong", "trials")
-    commands += ("add_one", "sums", "conflicts")
-    commands += ("write_versions", "versions_begun", "stop_versions", "read_versions", "counted")
-
     def __init__(self, host: quorate.Host) -> None:
         super().__init__(host)
         self._writers: defaultdict[str, _WriterState] = defaultdict(_WriterState)

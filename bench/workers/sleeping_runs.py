@@ -32,8 +32,6 @@ class Napper(quorate.Agent):
 class WaitingCommands(HostCommands):
     """The commands of the `waiting` benchmark."""
 
-    commands = (*HostCommands.commands, "start_naps")
-
     async def start_naps(self, command: Command) -> None:
         """Start `count` runs on this host, and return when all have reached their sleep."""
         host, numbers = self.host, iter(range(command["count"]))

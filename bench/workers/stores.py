@@ -46,10 +46,6 @@ def key_of(number: int) -> str:
 class StoreCommands(HostCommands):
     """The commands that a host with stores accepts."""
 
-    commands = (*HostCommands.commands, "open", "store_load", "generator")
-    commands += ("positions", "wait_covers", "flush", "content", "values")
-    commands += ("lag_watch", "lag_load", "lags", "load_states", "repair", "wire")
-
     _session: Any = None
     _lags: array[int] | None = None
 

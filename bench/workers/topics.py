@@ -29,8 +29,6 @@ async def _nothing(given: bytes) -> None:
 class TopicCommands(HostCommands):
     """The commands of the `topics` benchmark."""
 
-    commands = (*HostCommands.commands, "publish_load", "start_worker", "job_load", "placed")
-
     _worker: asyncio.Task[None] | None = None
 
     async def publish_load(self, command: Command) -> dict[str, Any]:

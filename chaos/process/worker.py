@@ -6,12 +6,13 @@ This module needs only the standard library, so it also runs in the Python of a 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any, ClassVar, Protocol
+from typing import Any
 
 from quorate.chaos.process import json_lines
 from quorate.core.errors import QuorateError
@@ -35,16 +36,13 @@ def emit(kind: str, **fields: Any) -> None:
     write(json_lines.encode(kind, **fields))
 
 
-class CommandSet(Protocol):
-    """An object whose methods run the parent's commands."""
-
-    commands: ClassVar[tuple[str, ...]]
-    """The names of those methods, including the inherited ones."""
-
-
-def handlers_of(command_set: CommandSet) -> dict[str, Handler]:
-    """Return the method for each name in `commands`."""
-    return {name: getattr(command_set, name) for name in command_set.commands}
+def handlers_of(command_set: object) -> dict[str, Handler]:
+    """Return an object's public async methods by name, for the parent to call as commands."""
+    return {
+        name: getattr(command_set, name)
+        for name, _ in inspect.getmembers(type(command_set), inspect.iscoroutinefunction)
+        if name[0] != "_"
+    }
 
 
 async def serve(

@@ -22,7 +22,7 @@ import time
 import traceback
 from contextlib import suppress
 from random import Random
-from typing import Any, ClassVar
+from typing import Any
 
 from quorate.chaos.live.cluster import host_faults
 from quorate.chaos.live.cluster.client import Client, open_house
@@ -51,9 +51,6 @@ def tell_event(event: Event) -> None:
 
 class LabWorker:
     """A host, its clients, and the pipe to the parent."""
-
-    commands: ClassVar[tuple[str, ...]] = ("ready", "setup", "load")
-    commands += ("unload", "final", "call", "status", "fault")
 
     def __init__(self, host: Host, workload: Workload, settings: Answer) -> None:
         self.hand_over = False

@@ -17,15 +17,14 @@ from quorate.chaos.process.worker import emit, handlers_of, serve
 from quorate.core.errors import Unavailable
 
 class Base:
-    commands = ("echo", "hang")
-    async def helper(self, command): pass
+    def helper(self, name): pass
     async def echo(self, command): return "overridden"
     async def hang(self, command): await asyncio.Event().wait()
 
 class More(Base):
-    commands = (*Base.commands, "refuse")
+    async def _private(self, command): pass
     async def echo(self, command): return command["value"]
-    async def refuse(self, _): raise Unavailable("no majority")
+    async def refuse(self, command): raise Unavailable("no majority")
 
 print("stray output", flush=True)
 on_error = lambda command, error: emit("bug", do=command["do"])
