@@ -60,12 +60,7 @@ def short_histories() -> Generator[None]:
     """Lower the limits of all bounded histories and caches."""
 
     def within(config: RaftConfig, log_map_bytes_max: int) -> RaftConfig:
-        return replace(
-            config,
-            trailing_entries=KEPT,
-            compact_slack_entries=KEPT // 4,
-            cache_bytes_max=KEPT * 100,
-        )
+        return replace(config, trailing_entries=KEPT, compact_slack_entries=KEPT // 4)
 
     with (
         patch.object(RaftConfig, "within", within),

@@ -41,8 +41,6 @@ class RaftConfig:
     """The largest command batch that is accepted."""
     queue_batches_max: int = 20_000
     """The maximum number of batches waiting to be appended. More are refused with `QUEUE_FULL`."""
-    queue_bytes_max: int = 64 * 1024 * 1024
-    """The maximum size of the batches waiting to be appended."""
 
     snapshot_chunk_bytes: int = 256 * 1024
     snapshot_window_chunks: int = 8
@@ -58,8 +56,6 @@ class RaftConfig:
     """The size at which a leader's log is full and commands wait. At half of it, the state is
     flushed immediately so that entries can be dropped.
     """
-    cache_bytes_max: int = 32 * 1024 * 1024
-    """The size of the recent entries kept in memory. Older ones are read from disk."""
 
     apply_bytes_max: int = 512 * 1024
     """The size of the entries applied before yielding to the event loop."""

@@ -215,8 +215,9 @@ def draw_raft(rng: random.Random) -> dict[str, Any]:
 
 def small_raft(limits: dict[str, Any]) -> tuple[Change, ...]:
     """Make every host use the limits that `draw_raft` gave."""
+    config = {name: value for name, value in limits.items() if name != "cache_bytes_max"}
     return (
-        (wiring, "RaftConfig", partial(wiring.RaftConfig, **limits)),
+        (wiring, "RaftConfig", partial(wiring.RaftConfig, **config)),
         (disk, "Journal", partial(disk.Journal, cache_bytes_max=limits["cache_bytes_max"])),
     )
 
