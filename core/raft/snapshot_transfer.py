@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable
 
 from quorate.core import codec
-from quorate.core.errors import StorageFull, UsageError
+from quorate.core.errors import Overloaded, Stopped, StorageFull, UsageError
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.progress import Mode, Progress, Transfer
@@ -36,8 +36,7 @@ class SnapshotSender:
         self._node = node
         self._state = state
         self._send = send
-        self._exporting = False
-        self.error: Exception | None = None
+        self._exporting = self._export_failed = False
         self.sent_count = 0
         self._export_again_at = -1e9
         self._failed_at: dict[str, float] = {}
@@ -109,7 +108,11 @@ class SnapshotSender:
 
         def exported(error: Exception | None) -> None:
             self._exporting = False
-            self.error = error
+            if isinstance(error, Overloaded | Stopped):  # another export is running, or a shutdown
+                return
+            if error is not None and not self._export_failed:
+                self._node.on_notice(f"a follower needs a snapshot, which cannot be made: {error}")
+            self._export_failed = error is not None
 
         self._state.export(lambda index: self._node.journal.configuration_at(index)[1], exported)
 
