@@ -69,9 +69,19 @@ class AppendReceipt(NamedTuple):
         return None if self.make_token is None else self.make_token()
 
 
-def _converted(event: Event, kind: type[V]) -> Event[V]:
-    position = f"{event.log}/{event.strand}/{event.number}"
-    return event._replace(value=as_type(event.value, kind, position))
+class _TypedEvents(AsyncGenerator[Event[V]]):
+    """Converts the values of a watch. A plain generator would end at the first wrong one."""
+
+    def __init__(self, events: AsyncGenerator[Event], kind: type[V]) -> None:
+        self._events, self._kind = events, kind
+
+    async def asend(self, value: None) -> Event[V]:
+        event = await anext(self._events)
+        position = f"{event.log}/{event.strand}/{event.number}"
+        return event._replace(value=as_type(event.value, self._kind, position))
+
+    async def athrow(self, *error: Any) -> Event[V]:
+        return await self._events.athrow(*error)
 
 
 class LogParts:
@@ -350,15 +360,16 @@ class EventLog:
             An async generator of the events.
 
         Raises:
-            WrongType: A value does not match `type`. This ends the watch.
-            Unreadable: With `type`, this host cannot decode a value. This ends the watch.
+            WrongType: A value does not match `type`. Iterating again continues after it.
+            Unreadable: With `type`, this host cannot decode a value.
             Stopped: The host has stopped.
             Unavailable: The read level could not be satisfied.
         """
-        return self._watch(from_, after, level, session, check_type(type))
+        kind, events = check_type(type), self._watch(from_, after, level, session)
+        return events if kind is None else _TypedEvents(events, kind)
 
     async def _watch(
-        self, from_: Place, after: Place, level: ReadLevel | None, session: Any, kind: Any
+        self, from_: Place, after: Place, level: ReadLevel | None, session: Any
     ) -> AsyncGenerator[Event]:
         how = self._how(level, session, None)
         if after is not None:
@@ -378,7 +389,7 @@ class EventLog:
                         seen[event.strand] = event.number
                         self._saw(event)
                         if counts:
-                            yield event if kind is None else _converted(event, kind)
+                            yield event
                 await self._wait(notification, length)
 
     # --- rebuilding ------------------------------------------------------------------------------

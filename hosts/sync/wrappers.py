@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterator, Mapping
 from functools import cache, partial, wraps
 from typing import Any, Self, cast
 
@@ -209,7 +209,7 @@ class _Stepped(Handle):
             UsageError: This stream does not accept a timeout.
         """
         bridge, facade = self._here()
-        if timeout is not None and (inspect.isasyncgen(facade) or isinstance(facade, Invocation)):
+        if timeout is not None and isinstance(facade, AsyncGenerator | Invocation):
             raise UsageError("a timeout would end this stream: only watches and queues take one")
         try:
             return shown(bridge, bridge.run(lambda: _within(timeout, anext(facade))))

@@ -108,6 +108,8 @@ def test_a_typed_event_log_watch_converts_the_values(host):
     assert next(events).value == Item("tea", 1)
     with pytest.raises(quorate.WrongType, match="e/strong/2"):
         next(events)
+    log.append(Item("milk", 2))
+    assert next(events).value == Item("milk", 2)
 
 
 def test_typed_watches_and_copies_report_a_wrong_value_and_continue(either):
