@@ -21,6 +21,7 @@ from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
+from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.guaranteed_tells import (
     SENT,
     UNDELIVERED_FIRST_S,
@@ -88,7 +89,9 @@ class RemoteAsk:
         return self._exchange.cancel(needs_outcome=self.is_stoppable)
 
     async def give_up(self) -> None:
-        self._exchange.cancel()
+        if self.is_stoppable and not self._exchange.over.done():
+            self.future = self._exchange.answer = renewed(self.future)
+        self.cancel()
         await asyncio.wait([self._exchange.over])
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
+from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
 
@@ -121,6 +122,12 @@ class AskRetry:
 
     async def give_up(self) -> None:
         """See `AskHandle`."""
+        if self.is_stoppable and self.task is not None and not self.task.done():
+            outcome = self.future = renewed(self.future)
+            self.task.add_done_callback(lambda _: outcome.cancel())
+            self.cancel()
+            await asyncio.wait([outcome])
+            return
         self._try_no_more()
         if self.sent is not None:
             await self.sent.give_up()

@@ -102,7 +102,7 @@ class CallCanceller:
     def on_terms(self, peer: str, id_: int, timeout_ms: int, stops: bool) -> None:
         """Apply the timeout and the cancellation policy that the called method declares."""
         message = self.pending.get(id_)
-        if message is not None:
+        if message is not None and not message.stopping:
             message.stops = stops
             if timeout_ms:
                 message.allow(timeout_ms / 1000)
@@ -115,6 +115,14 @@ def nobody_heard(future: asyncio.Future[Any]) -> None:
     """Mark a future's exception as retrieved, because a cancelled caller may never read it."""
     if not future.cancelled():
         future.exception()
+
+
+def renewed(future: asyncio.Future[Any] | None) -> asyncio.Future[Any]:
+    """Return a future for the outcome of a call. A cancelled task cancels the one it awaited."""
+    if future is None or future.cancelled():
+        future = asyncio.get_running_loop().create_future()
+    future.add_done_callback(nobody_heard)
+    return future
 
 
 def end_asks(activation: Activation) -> None:

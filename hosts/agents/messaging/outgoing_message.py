@@ -111,7 +111,7 @@ class OutgoingMessage(Message):
     def is_stoppable(self) -> bool:
         """See `AskHandle`. `stops` reflects the method's policy only once the call has arrived."""
         method = self.caller.method_of(self.target, self.method) or self.known
-        if self.stops or method is None or method.on_cancel is None:
+        if method is None or method.on_cancel is None:
             return self.stops
         return is_stoppable(self.options or {}, method)
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     AgentNotFound,
+    Cancelled,
     Fenced,
     Moved,
     NotCommitted,
@@ -194,6 +195,10 @@ class MessageRouter:
         `peer` is the host that returned it, and `hint` is the location that this host reported.
         """
         if message.ended:
+            return
+        if isinstance(message, OutgoingMessage) and message.stopping:
+            # Its cancellation found nothing to stop, and would not be sent again.
+            message.fail(Cancelled(f"agent {target!r}, {message.method}: the call was not started"))
             return
         if peer and message.id <= self._overtaken.get(target, 0):
             text = (

@@ -1,6 +1,7 @@
 """What happens to a waiting call when its caller cancels it or stops waiting."""
 
 import asyncio
+from itertools import permutations
 
 import pytest
 
@@ -20,6 +21,11 @@ class Till(quorate.Agent):
         return 7
 
     async def pay(self):
+        self.paid = True
+
+    @quorate.options(on_cancel="stop", timeout=60)
+    async def pay_slowly(self):
+        await asyncio.sleep(3)  # tidy-ok: virtual time
         self.paid = True
 
     async def is_paid(self):
@@ -60,3 +66,17 @@ async def test_an_ordinary_ask_is_handled_although_its_wait_timed_out(quorate_cl
 async def test_a_caller_that_runs_no_agents_waits_as_long_as_the_method_declares(quorate_cluster):
     await quorate_cluster.hosts["a"].agents.start(Till, "till")
     assert await quorate_cluster.hosts["b"].agents.get("till").count_stock() == 7
+
+
+@pytest.mark.parametrize("on_cancel", [None, "stop"])
+@pytest.mark.quorate(hosts=3, agents=[Till], virtual=True, seeds=2)
+async def test_a_cancelled_call_is_not_resent_when_a_host_returns_it(quorate_cluster, on_cancel):
+    for caller, home in permutations(quorate_cluster.hosts, 2):
+        agents = quorate_cluster.hosts[caller].agents
+        # The agent's host may not know yet that it has the agent.
+        till = await agents.start(Till, caller + home, hints={"host": home})
+        pending = till.options(on_cancel=on_cancel).ask.pay_slowly()
+        assert pending.cancel()
+        with pytest.raises(quorate.Cancelled):
+            await pending
+        assert not await till.is_paid()

@@ -27,9 +27,6 @@ class Worker(quorate.Agent):
 
 async def cancel_the_call(pending):
     assert pending.cancel()
-    (outcome,) = await asyncio.gather(pending, return_exceptions=True)
-    # A busy host may report the outcome too late.
-    assert isinstance(outcome, quorate.Cancelled | quorate.OutcomeUnknown)
 
 
 async def cancel_the_wait(pending):
@@ -54,4 +51,7 @@ async def test_a_cancelled_call_is_rolled_back(caller, cancel):
             if has_started:
                 await signs["working"].wait()
             await cancel(pending)
+            (outcome,) = await asyncio.gather(pending, return_exceptions=True)
+            # A busy host may report the outcome too late.
+            assert isinstance(outcome, quorate.Cancelled | quorate.OutcomeUnknown)
             assert await worker.options(timeout=10).committed_turns() == 0, case
