@@ -135,7 +135,7 @@ class Followed(Mapping[str, V]):
 
     Get one from `KV.follow`, and read it from any thread without `await`. It keeps its last
     contents while the cluster is unreachable. Reading raises `Stopped` once the mapping, its host
-    or its client is closed, and `ConfigError` while the hosts reject the client's credentials.
+    or its client is closed, and `ConfigError` until a rejected client is accepted again.
 
     With `type`, reading a value that cannot be converted raises `WrongType` or `Unreadable` until
     its key is corrected or deleted. So do `copy`, `items` and `values`. The previous value is never

@@ -330,7 +330,7 @@ async def set_options(call: Call, request: SetOptions) -> Named:
     f"DELETE {QUEUE}",
     python="Queue.delete",
     client="jobs.purge",
-    command=Command("queue delete", show="{name} is deleted, if it existed"),
+    command=Command("queue delete", show="{name} is deleted"),
 )
 async def delete(call: Call, request: OneQueue) -> Named:
     """Delete a queue with its jobs and options.

@@ -256,7 +256,7 @@ async def start(call: Call, request: StartRun) -> Id:
 
     The method must be durable. If the agent does not exist, the run has a `warning`, and fails
     unless the agent starts within 30 s. The `Idempotency-Key` becomes the run ID. Reusing it with
-    other arguments returns 422 within an hour of the first request, and otherwise the first run.
+    other arguments returns 422 for an hour. After that, it returns the first run.
     """
     unsent, delay = _unsent(call, request), request.delay or 0
     run: handles.Run[Any] = await call.host.runs.start(
@@ -643,7 +643,7 @@ class OneSchedule(Struct):
     f"DELETE {SCHEDULE}",
     python="Runs.forget",
     client="runs.forget",
-    command=Command("run forget", "name", show="{name} is deleted, if it existed"),
+    command=Command("run forget", "name", show="{name} is deleted"),
 )
 async def forget(call: Call, request: OneSchedule) -> Named:
     """Delete a schedule.

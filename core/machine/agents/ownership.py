@@ -374,5 +374,3 @@ class AgentLinks:
 
     def _event(self, agent: AgentRecord, what: str, name: str) -> None:
         self._fx.event(f"agent.{what}", agent.name, b"", agent.epoch, agent.lease, name.encode())
-
-    # --- reads ------------------------------------------------------------------------------------

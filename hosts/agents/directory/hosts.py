@@ -12,7 +12,7 @@ from quorate.consistency.store.waits import Notifier
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
-from quorate.core.machine.commands import LARGE_VERSION, RELEASED_VERSION
+from quorate.core.machine.commands import LARGE_VERSION, REQUESTS_VERSION
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.model.start_spec import spec_of
 
@@ -182,4 +182,4 @@ class AgentHosts:
         supported = self._group.versions.supported_by(host) or self._group.machine.command_version
         if supported >= LARGE_VERSION:
             return 3
-        return 2 if supported > RELEASED_VERSION else 1
+        return 2 if supported >= REQUESTS_VERSION else 1

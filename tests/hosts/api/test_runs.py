@@ -113,7 +113,7 @@ async def test_commands_claim_no_effect_that_did_not_happen(
     await run
     assert "r has already ended" in await output("run cancel r")
     for command in ("run forget missing", "queue delete missing"):
-        assert await output(command) == "missing is deleted, if it existed\n"
+        assert await output(command) == "missing is deleted\n"
 
 
 async def test_a_run_names_the_missing_agent_that_it_waits_for(
