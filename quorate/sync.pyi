@@ -321,12 +321,25 @@ class KV:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Receipt: ...
+    @overload
     def update(
         self,
         key: str,
-        fn: Callable[[V], V],
+        fn: Callable[[V | D], V],
         *,
-        type: TypeForm[V] = ...,
+        type: TypeForm[V],
+        default: D = None,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> Receipt: ...
+    @overload
+    def update(
+        self,
+        key: str,
+        fn: Callable[[Any], Any],
+        *,
         default: Any = None,
         ttl: float | None = None,
         timeout: float | None = None,

@@ -362,12 +362,37 @@ class KV:
         results.raise_for(answer, f"compare and set {key!r}")
         return Receipt(term, index, answer[0])
 
+    @overload
     async def update(
         self,
         key: str,
-        fn: Callable[[V], V],
+        fn: Callable[[V | D], V],
         *,
-        type: TypeForm[V] = UNTYPED,
+        type: TypeForm[V],
+        default: D = None,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> Receipt: ...
+    @overload
+    async def update(
+        self,
+        key: str,
+        fn: Callable[[Any], Any],
+        *,
+        default: Any = None,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> Receipt: ...
+    async def update(
+        self,
+        key: str,
+        fn: Callable[[Any], Any],
+        *,
+        type: Any = None,
         default: Any = None,
         ttl: float | None = None,
         timeout: float | None = None,

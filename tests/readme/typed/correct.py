@@ -68,7 +68,12 @@ async def type_forms(host: quorate.Host) -> None:
     assert_type((await host.kv.follow(type=Literal["a", "b"]))["k"], Literal["a", "b"])
     assert_type(await quorate.receive("m", type=int | None), int | None)
     await host.topic("t", type=int | None).publish("s", None)
-    await host.kv.update("k", lambda config: Config(config.batch + 1), type=Config)
+    await host.kv.update("k", lambda old: Config(old.batch + 1), type=Config, default=Config(0))
+    await host.kv.update("k", lambda old: Config(old.batch if old else 0), type=Config)
+    await host.kv.update("k", lambda count: count + 1, default=0)
+    await host.kv.update("k", lambda count: (count or 0) + 1)
+    await host.kv.update("k", lambda names: [*names, "a"], default=[])
+    await host.kv.update("k", lambda row: {**row, "n": row["n"] + 1}, default={"n": 0, "s": ""})
     await host.kv.update("k", lambda names: [*names, "ann"], default=[])
     async for leader in host.election("e").watch(type=Config):
         assert_type(leader.value, Config | None)

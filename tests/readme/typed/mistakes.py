@@ -76,6 +76,7 @@ async def values(host: quorate.Host) -> None:
     await host.store("s", type=Config).cas("k", "text", version=1)  # Config
     print((await host.kv.follow(type=Config))["k"].bach)  # bach
     await host.kv.update("k", lambda config: config.bach, type=Config)  # bach
+    await host.kv.update("k", lambda config: Config(config.batch), type=Config)  # None
     await host.queue("q", type=int | None).put("text")  # int
 
 
