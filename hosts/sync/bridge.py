@@ -81,7 +81,8 @@ class Bridge:
         try:
             value, error = self._thread.result(future)
         except CancelledError:
-            raise OutcomeUnknown("the client or host was closed while this call waited") from None
+            why = "the client or host was closed" if self.closed else "the operation was cancelled"
+            raise OutcomeUnknown(f"{why} while this call waited") from None
         finally:
             future.cancel()
             self._waiting.discard(future)

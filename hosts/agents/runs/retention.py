@@ -349,7 +349,7 @@ class OrphanedRuns(RunCleanup):
             while (cancel := cancellation(machine, link)) is not None:
                 if not await self._propose(*cancel):
                     return False
-        why = error_parts(AgentNotFound(f"agent {agent!r} no longer exists"))
+        why = error_parts(AgentNotFound(f"agent {agent!r} does not exist"))
         now_ms = self._group.time.now_ms()
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
         command = commands.txn(

@@ -12,7 +12,7 @@ import quorate
 import quorate.sync
 from quorate.core.machine import commands
 from quorate.core.wire.port_allocator import free_addresses
-from tests.hosts.client.cluster_support import Item, Shop, SoldOut
+from tests.hosts.client.cluster_support import Item, Shop, SoldOut, signs
 from tests.hosts.sync import stub
 from tests.live.examples_support import wait_for
 
@@ -87,6 +87,15 @@ def test_a_typed_update_converts_the_value_and_checks_the_result(either):
         with pytest.raises(quorate.WrongType):
             kv.update("k", lambda _: 1, type=kind)
     assert kv.get("k", type=Item) == Item("tea", 1)
+
+
+def test_a_cancelled_ask_is_not_reported_as_a_closed_host(host):
+    signs.clear()  # an event of an earlier test belongs to another loop
+    shop = host.agents.get(Shop, "cancelled")
+    blocker, pending = shop.ask.hang(), shop.ask.note()
+    assert pending.cancel() and blocker.cancel()
+    with pytest.raises(quorate.OutcomeUnknown, match="was cancelled"):
+        pending.result()
 
 
 def test_a_typed_election_watch_continues_after_a_wrong_value(either):
