@@ -122,6 +122,17 @@ async def test_a_followed_mapping_resumes_when_the_token_is_accepted_again(monke
         assert config.copy() == {"k": 2}
 
 
+@scenario
+async def test_both_tokens_work_while_only_one_host_has_the_new_one():
+    async with hosts(3, admin_token=TOKEN) as cluster:
+        await cluster.stop_host("a")
+        await (await cluster.restart("a", admin_token="new" * 8)).ready(60)
+        for token in (TOKEN, "new" * 8):
+            async with quorate.connect(ports(cluster), token=token, **PATIENT) as client:
+                await client.kv.put("k", token, retry=5)
+                assert await client.kv.get("k") == token
+
+
 def test_hosts_that_are_only_down_never_count_as_refusing() -> None:
     seen = auth_failures.RejectedHosts()
     seen.on_no_host(0, refused=True)
