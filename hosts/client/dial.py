@@ -43,7 +43,7 @@ from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 CLOSE_S = 0.2
 LEARNED_ADDRESSES_MAX = 64
 REFUSALS = {
-    401: "it requires a valid admin token, and token= is missing or was rejected",
+    401: "the token is missing or was rejected: get a valid admin token, and pass it as token=",
     403: "it has no admin token, and serves loopback names only",
     404: "it serves no clients: it runs an older release, or is not a quorate host",
     400: f"it does not speak {frames.PROTOCOL}: use the release that the hosts have",
