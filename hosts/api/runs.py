@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict, replace
 
-from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.api.agents import PIECES, Arguments, Method, invoke, proxy_for
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import (
@@ -447,7 +446,7 @@ async def cancel(call: Call, request: OneRun) -> CancelledRun:
     If the run has already ended, `already_ended` is true and only its failed undos are retried.
     """
     run, once = await find(call, request), call.host.runtime.group.once
-    ended = run.status in OVER
+    ended = run.status in ("done", "failed", "cancelled")
     if call.request_id is not None:  # A repeated request gets the first response.
         ended = await once.first(f"run.cancel\0{run.id}", call.request_id, ended, call.timeout)
     await run.cancel(**call.change)
