@@ -199,7 +199,7 @@ def reminders_once(record: Record, witness: Observer) -> Iterator[str]:
 
 def failed_moves(record: Record, witness: Observer) -> Iterator[str]:
     """Check that no agent moves if all calls that could have moved it said `not_applied`."""
-    moves = [call for call in record.calls.values() if call.kind == "move"]
+    moves = [call for call in record.calls.values() if call.kind == "move"] + record.own_moves
     for at, name, host in witness.moves:
         calls = [c for c in moves if (c.name, c.plan["to"]) == (name, host) and c.called <= at]
         calls = [call for call in calls if call.outcome != "ok" or at <= call.returned]

@@ -90,6 +90,8 @@ class Record:
     """All events of one run, in order."""
 
     calls: dict[int, AgentCall] = field(default_factory=dict[int, AgentCall])
+    own_moves: list[AgentCall] = field(default_factory=list[AgentCall])
+    """The moves of drains and of rebalancing, except those that said `not_applied`."""
     turns: list[TurnRow] = field(default_factory=list[TurnRow])
     acts: list[FencedOp] = field(default_factory=list[FencedOp])
     effects: list[Effect] = field(default_factory=list[Effect])

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+from quorate.chaos.virtual.agents.history import INFINITY, AgentCall
 from quorate.chaos.virtual.machine import Machine
+from quorate.core.errors import QuorateError
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.engine import AgentEngine
@@ -37,3 +40,22 @@ def watch_messages(machine: Machine, see: Callable[[dict[str, Any]], object]) ->
         given(peer, message)
 
     engine.on_message = on_message
+
+
+def record_own_moves(machine: Machine, moves: list[AgentCall], now: Callable[[], float]) -> None:
+    """Add the moves that the host's drains and rebalancing make to `moves`."""
+
+    async def recorded(move: Any, name: str, to: str, **options: Any) -> None:
+        call = AgentCall(0, "move", machine.id, name, now(), INFINITY, {"to": to})
+        moves.append(call)
+        try:
+            await move(name, to, **options)
+        except QuorateError as error:
+            if error.outcome == "not_applied":
+                moves.remove(call)
+            raise
+        call.outcome, call.returned = "ok", now()
+
+    parts = engine_of(machine).parts
+    for mover in (parts.drain, parts.placement.balancer):
+        mover.move = partial(recorded, mover.move)

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.agents.checker import evaluate
 from quorate.chaos.virtual.agents.clients import DEADLINE_S, Clients, agents_of
 from quorate.chaos.virtual.agents.fenced_register import OutsideRegister
 from quorate.chaos.virtual.agents.history import Record
-from quorate.chaos.virtual.agents.internals import watch_messages
+from quorate.chaos.virtual.agents.internals import record_own_moves, watch_messages
 from quorate.chaos.virtual.agents.invariants import AgentInvariants
 from quorate.chaos.virtual.agents.mix import draw
 from quorate.chaos.virtual.agents.observers import Applied, Observer
@@ -90,6 +90,7 @@ class AgentsSubject(Subject):
         incarnation, process = machine.incarnation, (machine.id, machine.lives)
         assert incarnation is not None
         watch_messages(machine, lambda message: self.watch.on_message(machine, message))
+        record_own_moves(machine, self.record.own_moves, lambda: self.world.now)
         site = AgentProcess(
             host=machine.id,
             process=incarnation,
