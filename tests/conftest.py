@@ -24,6 +24,7 @@ from hypothesis.internal.conjecture import providers
 
 from quorate.hosts.settings.interpreter import tune_interpreter
 from tests import async_tests, fair_time, groups, slow_tests
+from tests.loopback import plugin as loopback_plugin
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
 PHASES = [phase for phase in Phase if phase is not Phase.explain]
@@ -44,6 +45,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 def pytest_configure(config):
     config.pluginmanager.register(async_tests)
     config.pluginmanager.register(groups)
+    config.pluginmanager.register(loopback_plugin)
     slow_tests.selected_parts(os.environ)  # refuse a wrong value before anything is collected
 
 

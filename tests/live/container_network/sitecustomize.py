@@ -5,6 +5,10 @@ import os
 import socket
 import sys
 
+import loopback_guard
+
+loopback_guard.install_in_child()  # this file hides the guard's own sitecustomize
+
 NAMES = json.loads(os.environ["TEST_DNS"])
 """The addresses of each name. The entry for 0.0.0.0 is the process's own address."""
 real_getaddrinfo, real_bind = socket.getaddrinfo, socket.socket.bind

@@ -50,7 +50,7 @@ HOSTILE = {
     "code": base_frame(Exploit()),
     "a dict": base_frame({"x": 1}),
     "a list": base_frame([]),
-    "a member": base_frame(["add", "10.9.8.7:1"]),
+    "a member": base_frame(["add", "127.0.0.1:1"]),
     "a huge frame": struct.pack("i", 2**31 - 1) + b"\0" * 200_000,
 }
 
@@ -99,7 +99,7 @@ def test_s12_base_runs_a_strangers_code_and_obeys_it() -> None:
                 break
         attack("a member")
         ticks(30)
-        assert "10.9.8.7:1" in [str(node) for node in host.otherNodes]
+        assert "127.0.0.1:1" in [str(node) for node in host.otherNodes]
         for attacker in attackers:
             attacker.close()
 

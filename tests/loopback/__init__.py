@@ -1,0 +1,1 @@
+"""Keeps the tests, and the Python processes that they start, on loopback."""
