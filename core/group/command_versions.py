@@ -58,7 +58,7 @@ class CommandVersions:
 
     Attributes:
         limit: The newest version that this host lets the group switch to by itself, or None.
-        peers: Returns the IDs of the other members.
+        peers: Returns the IDs of the other members, except initial hosts that have never arrived.
         about: Returns the latest handshake fields of a peer.
         rejected: The hosts whose release cannot apply this group's log, each with the reason.
         on_rejected: Called when a host is added to `rejected`.

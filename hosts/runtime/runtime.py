@@ -146,7 +146,7 @@ class Runtime(Hooks):
         self.book = PeerBook(host_id, self.mesh, settings, loop.call_later)
         self.group = self._make_group()
         versions = self.group.versions
-        versions.peers, versions.about = lambda: self._members_to_compare()[0], self.mesh.about
+        versions.peers, versions.about = self._arrived_peers, self.mesh.about
         if settings.command_version_max is not None:
             versions.postpone(settings.command_version_max)
         self._tasks = TaskSet(self.own_loop, "runtime")
@@ -521,6 +521,25 @@ class Runtime(Hooks):
         self.reporter.on_removed(self._is_removed())
         if not self._quiet:
             self._leader_poll = self.loop.call_later(self.settings.heartbeat_s, self._poll_leader)
+
+    def _arrived_peers(self) -> list[str]:
+        """Return the other members, without those that the bootstrap skipped and are still absent.
+
+        In a group with an ID, only such a voter has no data folder. It has no state to protect, and
+        its connection is rejected if it arrives with an older release.
+        """
+        configuration = self.configuration
+        return [
+            member.id
+            for member in configuration.members
+            if member.id != self.host_id
+            and not (
+                configuration.group
+                and member.role == "voter"
+                and not member.folder
+                and not self.mesh.about(member.id)
+            )
+        ]
 
     def _members_to_compare(self) -> tuple[list[str], tuple[str, ...]]:
         others = [m.id for m in self.configuration.members if m.id != self.host_id]
