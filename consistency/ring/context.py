@@ -31,6 +31,10 @@ class RebalancerHooks:
 
     def on_problem(self, text: str) -> None: ...
 
+    def has_kept_data(self, host: str) -> bool:
+        """Return whether a member is known to have the data with which it left the ring."""
+        return False
+
     def on_lost(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
         """These removed hosts were the last holders of some shards. Call `done` to accept that."""
         done()

@@ -15,7 +15,7 @@ quorum never declares a host dead.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -147,6 +147,9 @@ class RingCoordinator:
     why: str = ""
     _heard: dict[str, float] = field(default_factory=dict[str, float])
     _reports: dict[str, HostReport] = field(default_factory=dict[str, HostReport])
+    _holders: dict[str, Sequence[Sequence[str]]] = field(
+        default_factory=dict[str, Sequence[Sequence[str]]]
+    )
     _checked_at: float = 0.0
 
     def on_leader(self, leads: bool) -> None:
@@ -154,6 +157,7 @@ class RingCoordinator:
         if leads and not self.leads:
             self._heard.clear()
             self._reports.clear()
+            self._holders.clear()
         self.leads = leads
 
     def on_quorum(self, reached: bool) -> None:
@@ -170,10 +174,20 @@ class RingCoordinator:
         """Record that a message from `host` has arrived."""
         self._heard[host] = self.clock.monotonic()
 
-    def on_report(self, host: str, report: HostReport) -> None:
-        """Record a host's status report."""
+    def on_report(
+        self, host: str, report: HostReport, holders: Sequence[Sequence[str]] = ()
+    ) -> None:
+        """Record a host's status report, and its `Rebalancer.absent_holders`."""
         self.on_heard(host)
-        self._reports[host] = report
+        self._reports[host], self._holders[host] = report, holders
+
+    def depends_on(self, host: str) -> bool:
+        """Return whether `host` is the last member with a shard that moved on without its data."""
+        return any(
+            [holder for holder in holders if holder in self.members] == [host]
+            for member in self.members - {host}
+            for holders in self._holders.get(member, ())
+        )
 
     def propose(self) -> Proposal | None:
         """Return the ring to write now, if any."""

@@ -50,6 +50,14 @@ def from_plain(plain: Any) -> ByMember:
     return found
 
 
+def holders_from_plain(plain: Any) -> list[list[str]]:
+    """Validate the result of `Rebalancer.absent_holders` from a peer. Raises `Malformed`."""
+    try:
+        return [[str(host) for host in hosts] for hosts in plain]
+    except TypeError as error:
+        raise Malformed("expected lists of hosts") from error
+
+
 class AbsentMembers:
     """The unreachable members of one host, and the shards in which their data may be missing.
 
@@ -88,6 +96,10 @@ class AbsentMembers:
         if not self._shards:
             return NOBODY
         return frozenset(host for host, theirs in self._shards.items() if shard in theirs)
+
+    def holders(self, shard: Shard) -> frozenset[str]:
+        """Return the members that have the only copies of `shard`, if it is orphaned."""
+        return frozenset(host for host, theirs in self.orphans.items() if shard in theirs)
 
     def is_orphaned(self, shard: Shard) -> bool:
         """Return whether updates of any host to `shard` may be missing here."""
@@ -129,7 +141,9 @@ class AbsentMembers:
         self._compared.clear()
         self._retry_at.clear()
 
-    def _keep(self, keeps: Callable[[str, Shard], bool]) -> None:
+    def _keep(
+        self, keeps: Callable[[str, Shard], bool], recovered: frozenset[Shard] = NO_SHARDS
+    ) -> None:
         def kept(records: ByMember) -> ByMember:
             left = {
                 member: frozenset(shard for shard in shards if keeps(member, shard))
@@ -138,7 +152,8 @@ class AbsentMembers:
             return {member: shards for member, shards in left.items() if shards}
 
         if (shards := kept(self._shards)) != self._shards:
-            self._replace(shards, kept(self.orphans))
+            orphans = {member: theirs - recovered for member, theirs in self.orphans.items()}
+            self._replace(shards, kept(orphans))
 
     def _replace(self, shards: ByMember, orphans: ByMember) -> None:
         self._shards, self.orphans = shards, orphans
@@ -167,7 +182,10 @@ class AbsentMembers:
         if self._spoke and all(map(self._is_done_with, sources)) and self._losses_are_accepted():
             heard, self._spoke = self._spoke, set()
             self._accepted.clear()
-            self._keep(lambda member, _: member not in heard)
+            # One copy is enough. Only the updates of the other holders may still be missing.
+            returned = filter(self._site.hooks.has_kept_data, heard & self._compared)
+            recovered = NO_SHARDS.union(*(self.orphans.get(host, NO_SHARDS) for host in returned))
+            self._keep(lambda member, _: member not in heard, recovered)
             self._on_change()
 
     def _losses_are_accepted(self) -> bool:

@@ -120,6 +120,17 @@ class Rebalancer:
         """Return whether a shard's data may exist only on members that are unreachable."""
         return self.gaining.absent.is_orphaned((replicas, partition))
 
+    def orphaned_by(self, partition: int, replicas: int) -> frozenset[str]:
+        """Return the unreachable members that have the only copies of a shard's data."""
+        return self.gaining.absent.holders((replicas, partition))
+
+    def absent_holders(self) -> list[list[str]]:
+        """Return the distinct results of `orphaned_by` for the shards of existing stores."""
+        absent, counts = self.gaining.absent, set(self._site.data.stores().values())
+        shards = {shard for theirs in absent.orphans.values() for shard in theirs}
+        holders = {absent.holders(shard) for shard in shards if shard[0] in counts}
+        return sorted(map(sorted, holders))
+
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the only member that holds some shard of an existing store."""
         site = self._site

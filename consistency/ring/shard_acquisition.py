@@ -262,9 +262,12 @@ class ShardAcquisition:
                 f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
                 "that only those hosts have is missing until one of them returns"
             )
+        inherited = self._pending
+        if self._site.hooks.has_kept_data(self._site.host_id):  # it has what the others miss
+            inherited -= self._inherited.get(self._site.host_id, NO_SHARDS)
         orphans = {
             member: sources.get(member, NO_SHARDS) & lost
-            | self._inherited.get(member, NO_SHARDS) & self._pending
+            | self._inherited.get(member, NO_SHARDS) & inherited
             for member in sorted({*sources, *self._inherited} - {self._site.host_id})
         }
         self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)

@@ -131,8 +131,12 @@ class StoreContext(ReplicaHooks):
         """(partition, replica count): whether this host has all of that shard."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """The members that were unreachable when a shard moved here. Their data may be missing."""
-        self.orphaned: Callable[[int, int], bool] = lambda partition, replicas: False
-        """Whether a shard's data may exist only on members that are unreachable."""
+        self.orphaned_by: Callable[[int, int], frozenset[str]] = _all_heard
+        """The unreachable members that have the only copies of a shard's data."""
+        self.created_at: dict[str, Callable[[str], int]] = {}
+        """For the stores whose keys must never read as missing while their copies are unreachable:
+        the revision before which a key cannot have existed.
+        """
         self.on_placement: list[Callable[[], None]] = []
         self.watcher: Watcher | None = None
         self._replica: StoreReplica | None = None

@@ -10,6 +10,7 @@ from quorate.consistency.replica.definitions import KEY_BYTES_MAX, StoreDef
 from quorate.consistency.replica.definitions import check_key as check_replica_key
 from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.former_owners import departures
 from quorate.consistency.store.key_versions import version_of
 from quorate.consistency.store.levels import OnPartition, UpdateLevel
 from quorate.consistency.store.merge_functions import Merger
@@ -17,7 +18,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core.errors import NoQuorum, Partitioned, UsageError, WrongType
+from quorate.core.errors import NoQuorum, Partitioned, StaleReplica, UsageError, WrongType
 from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
@@ -104,6 +105,20 @@ class Keyspace:
 
     def is_home(self, key: str) -> bool:
         return self.whole or self.plane.host_id in self.homes(key)
+
+    def absent_holders(self, key: str) -> list[str]:
+        """Return the unreachable members that may have the only copies of a key."""
+        plane = self.plane
+        if self.whole or plane.placement is None:
+            return []
+        partition = plane.replica.partition_of(self.name, key)
+        hosts = plane.orphaned_by(partition, self.definition.replicas)
+        if hosts and (created_at := plane.created_at.get(self.name)):
+            # A host that left the ring before the key was created never had it.
+            revision, left = created_at(key), departures(plane.group)
+            earlier = {host for host in left if left[host].revision < revision}
+            hosts -= earlier.difference(plane.placement.ring.hosts)
+        return sorted(hosts)
 
     def after_own_update(self, key: str, past: Past) -> Past:
         """Add this host's last update of `key` to `past` while some owner may still lack it.
@@ -204,6 +219,15 @@ class Keyspace:
             raise WrongType(
                 f"{self.what(key)} holds a strongly written plain value, not a {kind}: delete it "
                 "first or use another key"
+            )
+
+    def refuse_orphaned(self, key: str) -> None:
+        """Raise `StaleReplica` if this owner must not serve a key without its absent copies."""
+        if self.name in self.plane.created_at and (hosts := self.absent_holders(key)):
+            raise StaleReplica(
+                f"every copy of this state is on hosts that are unreachable ({', '.join(hosts)}). "
+                "Start one of them. If they are lost, remove them with `quorate member remove "
+                "--force`, which discards the state"
             )
 
     def refuse_cut_off(self, policy: OnPartition, key: str) -> None:

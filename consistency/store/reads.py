@@ -145,6 +145,7 @@ class Reads:
             raise self._stale(key)
         if not core.is_home(key):
             raise self._stale(key)  # the key moved during the wait
+        core.refuse_orphaned(key)
         return core.view(key)
 
     async def _there(
@@ -210,6 +211,7 @@ class Reads:
             raise self._stale(key)  # without a ring, this host does not know what it owns
         home = core.is_home(key)
         if home and level == "session" and self._shows_all(key, past) and core.synced(key):
+            core.refuse_orphaned(key)
             return ReadResult(core.view(key), plane.host_id)
         last: Exception | None = None
         here: StaleReplica | None = None
@@ -230,6 +232,8 @@ class Reads:
                 return await first_answer(plane, plane.nearest(core.homes(key), first), read)
             except Unavailable as error:
                 last = error
+                if core.name in plane.created_at and isinstance(error, StaleReplica):
+                    here = error  # an owner's reason, which names the hosts to start
             plane.check()
             if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):
                 raise here or self._stale(key) from last

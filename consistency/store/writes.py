@@ -399,8 +399,9 @@ class Writes:
         core, plane = self._core, self._plane
         if core.whole:
             return
+        core.refuse_orphaned(key)
         shard = plane.replica.partition_of(core.name, key), core.definition.replicas
-        unknown = plane.orphaned(*shard) and core.view(key).version is None
+        unknown = core.absent_holders(key) and core.view(key).version is None
         if unknown or core.may_miss(key, past):
             raise StaleReplica(
                 f"{core.what(key)}: its value may exist only on hosts that are unreachable "

@@ -129,7 +129,7 @@ class Removed(Struct):
 async def remove(call: Call, request: RemoveMember) -> Removed:
     """Remove a member.
 
-    With `force`, or if the member is unreachable, store data that only it has is lost.
+    Responds with 409 if that would discard the last copy of store keys, unless `force` is set.
     """
     from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 

@@ -403,10 +403,7 @@ def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
         else:
             remedy = f"Start host {host}, or repair the network connection to it."
             if found.leader is not None:
-                remedy += (
-                    f" If it is permanently lost, run `quorate member remove {host}`, which gives "
-                    "up the store data that only it has."
-                )
+                remedy += f" If it is permanently lost, run `quorate member remove {host}`."
             yield DetectedProblem("down", [host], f"host {host} is down or cut off", remedy, risk)
 
 

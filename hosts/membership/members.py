@@ -199,8 +199,8 @@ class Members(PublicApi):
 
         A reachable member first sends its clients to other hosts, within half of `timeout`. It then
         hands over the store keys that no other member has. Once it learns of its removal, it
-        rejects calls. An unreachable member hands nothing over, so the store keys and updates that
-        only it has are lost, even without `force`.
+        rejects calls. An unreachable member hands nothing over. Its removal is refused if it has
+        the last copy of some keys, and otherwise loses only the updates that it never replicated.
 
         Args:
             host_id: The ID of the member.
@@ -216,7 +216,7 @@ class Members(PublicApi):
         Raises:
             NotFound: The host is not a member.
             MembershipRefused: The change is not possible, for example because no majority of the
-                remaining voters is reachable.
+                remaining voters is reachable, or because it would discard the last copy of keys.
             Timeout: The store keys were not handed over in time.
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
@@ -460,6 +460,17 @@ class Members(PublicApi):
         if kind in ("add", "readdress"):
             check_dialled(str(address))
         change = Change(kind, str(host_id), str(address), role, force=bool(force))
+        # Checked here, because the leader also knows of the removals that other callers have made.
+        is_guarded = kind == "remove" and not force and self._group.leads
+        if is_guarded and self._runtime.stores.has_last_copy(change.id):
+            reply(
+                MembershipRefused(
+                    f"host {change.id!r} has the last copy of some store keys, which may include "
+                    "the eventual state of agents. Repeat the removal while that host is running, "
+                    "so that it hands them over, or accept their loss with force=True (--force)"
+                )
+            )
+            return
 
         def done(error: Exception | None) -> None:
             if isinstance(error, NotLeader) and kind == "readdress" and host_id == peer:

@@ -30,6 +30,8 @@ def waits_for(
         return None
     if leader is None:
         return _for_a_majority(me, folder, configuration, about)
+    if own.role == "learner":  # the rest is about a vote, which a learner never waits for
+        return None
     if doubt:
         return f"{doubt}; it has no vote until it has caught up"
     if not configuration.names(me, folder) or own.role == "staging":

@@ -10,6 +10,7 @@ from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.coordinator import CoordinatorConfig, RingCoordinator
+from quorate.consistency.ring.missing_shards import holders_from_plain
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.rebalancer import Rebalancer, RebalancerConfig, RebalancerHooks
@@ -21,6 +22,7 @@ from quorate.core.group.group import Group
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.members import Configuration
 from quorate.core.wire.mesh_interface import Links
+from quorate.hosts.agents.state import keys as agent_keys
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.runtime.dependencies import HostDependencies
 from quorate.hosts.settings.config import Settings
@@ -28,6 +30,8 @@ from quorate.hosts.settings.config import Settings
 STORE = "st"
 """The type of every message between stores."""
 REPORT = "report"
+HOLDERS = "holders"
+"""The field of a report with `Rebalancer.absent_holders`. Earlier releases omit it."""
 
 
 class StoreHost(Protocol):
@@ -110,7 +114,8 @@ class StoreParts:
         self.plane.sync_needed = self.rebalancer.sync_needed
         self.plane.ready = self.rebalancer.ready
         self.plane.unheard = self.rebalancer.unheard
-        self.plane.orphaned = self.rebalancer.orphaned
+        self.plane.orphaned_by = self.rebalancer.orphaned_by
+        self.plane.created_at[agent_keys.STORE] = agent_keys.created_at
         self.replica.misses(self.rebalancer.unheard, self.rebalancer.orphaned)
         self.replica.outgoing.rescan_fields = self.rebalancer.rescan_fields
         config = CoordinatorConfig(dead_after_s=gone_s)
@@ -126,7 +131,8 @@ class StoreParts:
         elif kind == "rescanned":
             self.rebalancer.on_message(peer, message)
         elif kind == REPORT:
-            self.coordinator.on_report(peer, HostReport.from_plain(message.get("r")))
+            report = HostReport.from_plain(message.get("r"))
+            self.coordinator.on_report(peer, report, holders_from_plain(message.get(HOLDERS, [])))
         else:
             self.replica.on_message(peer, message)
 

@@ -15,6 +15,7 @@ from quorate.consistency.merkle.exchange import Exchange, Report
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.rebalancer import Rebalancer
+from quorate.consistency.store import former_owners
 from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.context import StoreDependencies, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
@@ -29,12 +30,20 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.group import txn
 from quorate.core.group.kv import KV, record_of
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.stores.components import REPORT, STORE, StoreHost, StoreNotifier, StoreParts
+from quorate.hosts.stores.components import (
+    HOLDERS,
+    REPORT,
+    STORE,
+    StoreHost,
+    StoreNotifier,
+    StoreParts,
+)
 
 RING_KEY = "ring"
 BEAT_S = 1.0
@@ -280,13 +289,15 @@ class Stores(StoreNotifier):
             return
         self._beat = host.loop.call_later(BEAT_S, self._on_beat)
         report, leader = stores.report(), host.group.leader
+        holders = stores.rebalancer.absent_holders()
         stores.coordinator.on_leader(host.group.leads)
         stores.coordinator.on_quorum(host.group.quorum_reachable)
         if host.group.leads:
-            stores.coordinator.on_report(host.host_id, report)
+            stores.coordinator.on_report(host.host_id, report, holders)
             self._propose()
         elif leader is not None:
-            self.send(leader, {"type": STORE, "k": REPORT, "r": report.to_plain()}, False)
+            message = {"type": STORE, "k": REPORT, "r": report.to_plain()}
+            self.send(leader, {**message, HOLDERS: holders} if holders else message, False)
 
     def _propose(self) -> None:
         stores = self._open
@@ -301,14 +312,42 @@ class Stores(StoreNotifier):
 
     async def _write_ring(self, ring: Ring, revision: int) -> None:
         """Write the ring, if its record still has the revision on which the proposal was based."""
+        host, current = self._host, self.parts.coordinator.ring
+        owners = current.hosts if current else ()
+        leaving = {owner: self._folder_of(owner) for owner in owners if owner not in ring.hosts}
         try:
-            with self._host.group.error_log.attempt("the assignment of store keys to hosts"):
-                if revision:
+            with host.group.error_log.attempt("the assignment of store keys to hosts"):
+                if leaving:
+                    record = former_owners.with_departures(
+                        host.group, leaving, host.configuration.ids
+                    )
+                    writes = txn.put(RING_KEY, ring.to_plain()), txn.put(former_owners.KEY, record)
+                    await self._kv.txn(
+                        txn.If(txn.revision(RING_KEY) == revision), txn.Then(*writes)
+                    )
+                elif revision:
                     await self._kv.cas(RING_KEY, ring.to_plain(), revision=revision)
                 else:
                     await self._kv.cas(RING_KEY, ring.to_plain(), version=0)
         finally:
             self._proposing = None
+
+    def _folder_of(self, member: str) -> str:
+        """Return the ID of the data folder that a member last announced, or ""."""
+        if member == self._host.host_id:
+            return self._host.folder.journal.folder_id
+        return str(self._host.mesh.about(member).get("folder", ""))
+
+    def has_kept_data(self, host: str) -> bool:
+        departure = former_owners.departures(self._host.group).get(host)
+        return departure is not None and departure.folder == self._folder_of(host) != ""
+
+    def has_last_copy(self, member: str) -> bool:
+        """Return whether removing `member` would discard keys. Only the leader knows all cases."""
+        self.refresh()
+        return self._open is not None and (
+            self._open.rebalancer.depends_on(member) or self._open.coordinator.depends_on(member)
+        )
 
     def on_ready(self, epoch: int) -> None:
         """Tell the ring coordinator immediately that this host has all of its new keys."""

@@ -51,6 +51,11 @@ def incarnation_of(scope: str) -> int | None:
         return None
 
 
+def created_at(key: str) -> int:
+    """Return the revision before which a key cannot have existed, or 0 if it may be of any age."""
+    return incarnation_of(key.partition("/")[0]) or 0
+
+
 class Keys:
     """The names of one agent's keys."""
 

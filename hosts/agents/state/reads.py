@@ -100,6 +100,7 @@ class StateReads:
                 alive = not crdt.is_empty()
                 return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
         if progress.is_home or progress.holder.degraded:
+            core.refuse_orphaned(key)
             return core.view(key)
         return await self._elsewhere(key, until)
 
@@ -150,6 +151,7 @@ class StateReads:
         try:
             if progress.in_doubt and not progress.holder.degraded:
                 await self._settling.settle(until)
+            self._core.refuse_orphaned(key)
             if (
                 not progress.is_home
                 and key not in progress.brought
@@ -262,6 +264,7 @@ class StateListing:
 
     async def _page(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
         if self._progress.is_home or self._progress.holder.degraded:
+            self._progress.core.refuse_orphaned(prefix)
             return self._listing.here(prefix, after, limit)
         progress = self._progress
         owners = progress.core.homes(progress.keys.turns)

@@ -18,7 +18,7 @@ from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.context import StoreContext
-from quorate.core.errors import NotCommitted, QuorateError
+from quorate.core.errors import NotCommitted, QuorateError, StaleReplica
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.state.failover_report import RecoveryReport
@@ -160,6 +160,8 @@ class Recovery:
             if answer.mark.place > best.mark.place:
                 best = answer
         if not places:
+            if refusal := next((e for e in answers if isinstance(e, StaleReplica)), None):
+                raise refusal
             raise NotCommitted(
                 f"agent {keys.agent!r}: none of the owners of its state "
                 f"({', '.join(core.homes(keys.turns))}) answered"
@@ -187,6 +189,7 @@ class Recovery:
             core = (await self._shared.ready(until)).core
             if not core.is_home(f"{scope}/"):
                 raise NotCommitted(f"host {self._context.host_id!r} does not own this state")
+            core.refuse_orphaned(f"{scope}/")
             await self.gather(str(scope), until)
             found = find_last(core.plane, str(scope))
             reply([list(found.mark), found.actor, found.seq])

@@ -66,6 +66,7 @@ class AgentStates:
             shared.request_handler.forward.fetch,
             Usage(bytes_max),
         )
+        parts.core.refuse_orphaned(keys.turns)
         settling = CommitResolver(progress)
         was_here = self._left.get(keys.scope) == holder.epoch
         first = holder.epoch == holder.life and not keep_state

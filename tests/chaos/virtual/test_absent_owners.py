@@ -206,7 +206,7 @@ def session_hears_of_lost_keys(replicas, lost, dead_after_s):
                 await cluster.kill(name)
             await asyncio.sleep(6)
             for name in lost:
-                await a.members.remove(name)
+                await a.members.remove(name, force=True)
             try:  # this call is in progress while the loss is recorded
                 await b.store("s").get(key, session=b.session(session.token), timeout=20)
             except quorate.SessionLost as error:

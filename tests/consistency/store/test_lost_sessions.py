@@ -24,7 +24,7 @@ async def write_dies_with_its_host(size):
         await cluster.kill("a")
         with pytest.raises(StaleReplica):  # it is still a member, and may come back
             await store.get(key, session=b.session(token), timeout=1)
-        await b.members.remove("a")
+        await b.members.remove("a", force=True)
         await pass_time(1)
         assert await store.get(key, session=b.session(safe)) == "kept"
         for call in (
