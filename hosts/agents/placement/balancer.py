@@ -12,9 +12,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
+from quorate.core import codec
 from quorate.core.clock import NO_TIMER
-from quorate.core.errors import QuorateError
+from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.group import Group
+from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
@@ -39,9 +41,10 @@ COOLING_S: Final = 300.0
 LEFT_ALONE_S: Final = 60.0
 SAMPLE_AGENTS: Final = 256
 """The number of a host's agents that one step considers. The next step continues after them."""
+SAMPLE_RUNS: Final = 16
 
 MoveAgent = Callable[[str, str], Awaitable[Any]]
-"""Moves an agent (name) to a host; raises `QuorateError`."""
+"""Moves an agent (name) to a host without interrupting its work; raises `QuorateError`."""
 
 
 @dataclass(eq=False, repr=False)
@@ -158,11 +161,16 @@ class Balancer:
         for host in donors(pool, counts, self._levelled):
             lease = pool.by_id[host].lease
             found[host] = [
-                MovableAgent(record.name, demand_of(record))
+                MovableAgent(record.name, demand_of(record), self._is_idle(record.name))
                 for record in self._sample(lease)
                 if record.status == "placed" and record.name not in self._left_alone
             ]
         return found
+
+    def _is_idle(self, name: str) -> bool:
+        """Return whether the agent's first open runs, if it has any, all wait for a later time."""
+        runs = self.group.machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=SAMPLE_RUNS)
+        return all(codec.loads(run.value) > self.group.time.now_ms() for run in runs)
 
     def _sample(self, lease: int) -> list[Any]:
         machine = self.group.machine
@@ -191,7 +199,8 @@ class Balancer:
         try:
             await self.move(move.name, move.target)
         except QuorateError as error:
-            self.group.error_log.ended(what, error)
+            if not isinstance(error, Timeout):  # a busy agent stays, and that is no fault
+                self.group.error_log.ended(what, error)
             self._counts["failed"] += 1
             self._left_alone[move.name] = self._now() + LEFT_ALONE_S
         else:

@@ -9,8 +9,8 @@ Each move is an improvement by itself, even if the others fail. There are four r
 
 Levelling has hysteresis: it starts at a clear imbalance, and continues until the host is nearly
 even. The caller remembers which hosts are being levelled. Requirements outrank hints, and hints
-outrank evenness. Agents that rank the target highest move first, so later rebalancing leaves them
-there.
+outrank evenness. Idle agents move first, and among them those that rank the target highest, so that
+later rebalancing leaves them there.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ class MovableAgent(NamedTuple):
 
     name: str
     demand: Requirements
+    is_idle: bool = True
+    """False if it has a run in progress, which a move would delay."""
 
 
 class Move(NamedTuple):
@@ -72,7 +74,10 @@ class _Plan:
     ) -> None:
         self.pool = pool
         self.counts = counts.copy()
-        self.movable = {host: list(rows) for host, rows in movable.items()}
+        self.movable = {
+            host: sorted(agents, key=lambda agent: not agent.is_idle)
+            for host, agents in movable.items()
+        }
         self.moves_max = moves_max
         self.where = where
         self.cooling = cooling
@@ -237,7 +242,7 @@ def _off_quota(plan: _Plan) -> None:
             rows = plan.movable.get(source.id, [])
             rows = sorted(
                 (one for one in rows if _amount(one, name) > 0),
-                key=lambda one: (-_amount(one, name), one.name),
+                key=lambda agent: (not agent.is_idle, -_amount(agent, name), agent.name),
             )
             before = len(plan.moves)
             for agent in rows:
@@ -316,6 +321,10 @@ def _no_gain(plan: _Plan, source: PoolHost, target: PoolHost) -> bool:
 
 
 def _best_to_go(plan: _Plan, source: PoolHost, target: PoolHost) -> MovableAgent | None:
-    """Return the eligible agent that ranks the target highest."""
-    able = (one for one in plan.movable.get(source.id, ()) if plan.may_go(one, source, target))
-    return max(able, key=lambda one: (rank(one.name, target), one.name), default=None)
+    """Return the eligible agent that ranks the target highest, and an idle one if there is any."""
+    agents = plan.movable.get(source.id, ())
+    return max(
+        (agent for agent in agents if plan.may_go(agent, source, target)),
+        key=lambda agent: (agent.is_idle, rank(agent.name, target), agent.name),
+        default=None,
+    )
