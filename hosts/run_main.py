@@ -1,8 +1,9 @@
 """Implements `quorate.run(main())`, which runs a program and shuts its hosts down gracefully.
 
-SIGTERM cancels `main`, as Ctrl-C does. The remaining hosts then hand over their work and stop.
-After SIGTERM the process exits even if a task ignores cancellation, a thread keeps running or the
-loop is blocked.
+SIGTERM lets the running jobs and topic handlers finish, and then cancels `main`, as Ctrl-C does.
+The remaining hosts then hand over their work and stop. A second signal ends these waits. After
+SIGTERM the process exits even if a task ignores cancellation, a thread keeps running or the loop is
+blocked.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from quorate.hosts.cli.loop import loop_factory
 from quorate.hosts.host import hosts_on
 from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.workers import REPORT_S
+from quorate.hosts.runtime.stop_signals import on_stop_signal
 
 R = TypeVar("R")
 MAIN_S: Final = 5.0
@@ -38,8 +40,9 @@ log = logging.getLogger("quorate")
 def run(main: Coroutine[Any, Any, R]) -> R:
     """Run a coroutine like `asyncio.run`, and then stop the hosts that are still running.
 
-    The event loop is uvloop if that is installed. SIGTERM cancels `main` and stops the hosts
-    gracefully. Other tasks are cancelled at the end.
+    The event loop is uvloop if that is installed. SIGTERM lets running jobs and topic handlers
+    finish, cancels `main` and stops the hosts gracefully. A second signal ends the wait for running
+    work. Other tasks are cancelled at the end.
 
     Args:
         main: The program's main coroutine.
@@ -69,7 +72,7 @@ class _Program:
     def __init__(self) -> None:
         self.is_signalled = False
         self._main: asyncio.Task[Any] | None = None
-        self._insisting: asyncio.Task[None] | None = None
+        self._shutdown: asyncio.Task[None] | None = None
         self._limit: threading.Timer | None = None
 
     async def whole(self, main: Coroutine[Any, Any, R]) -> R:
@@ -100,7 +103,7 @@ class _Program:
             if not self.is_signalled:
                 self.is_signalled = True
                 self._end_within(_max_wait_s(loop), 1)
-                loop.call_soon_threadsafe(self._cancel_main)
+                loop.call_soon_threadsafe(self._begin_shutdown)
 
         before = signal.signal(signal.SIGTERM, on_signal)
         try:
@@ -108,14 +111,17 @@ class _Program:
         finally:
             signal.signal(signal.SIGTERM, before)
 
-    def _cancel_main(self) -> None:
-        if self._main is not None and self._main.cancel():
-            self._insisting = start_task(asyncio.get_running_loop(), self._insist())
+    def _begin_shutdown(self) -> None:
+        if self._main is not None and not self._main.done():
+            self._shutdown = start_task(asyncio.get_running_loop(), self._shut_down(self._main))
 
-    async def _insist(self) -> None:
+    async def _shut_down(self, main: asyncio.Task[Any]) -> None:
         """Stop the hosts and then the process, even if `main` ignores its cancellation."""
-        await asyncio.sleep(MAIN_S)
-        await _stop_hosts()
+        with on_stop_signal(_hurry):
+            await _drain_handlers()  # cancelling `main` would interrupt the handlers of `work()`
+            main.cancel()
+            await asyncio.sleep(MAIN_S)
+            await _stop_hosts()
         self._end_within(MAIN_S, 0)
 
     # --- the last resort --------------------------------------------------------------------------
@@ -138,20 +144,39 @@ class _Program:
 def _max_wait_s(loop: asyncio.AbstractEventLoop) -> float:
     """Return the longest time that a graceful shutdown can take, plus a margin."""
     settings = [host.settings for host in hosts_on(loop)]
+    # On a single host, the steps get their time after the handlers.
     stops_s = (
-        one.client_grace_s + one.drain_timeout_s + 2 * one.stop_timeout_s for one in settings
+        host.client_grace_s + 2 * (host.drain_timeout_s + host.stop_timeout_s) for host in settings
     )
     jobs_s = max((workers.grace_s + REPORT_S for workers, _ in sigterm.busy()), default=0)
     return MAIN_S + jobs_s + max(stops_s, default=0) + MAIN_S + MORE_S
 
 
+def _busy_workers() -> list[sigterm.Drainable]:
+    """Return the workers on this loop that may have jobs, including those of clients."""
+    loop = asyncio.get_running_loop()
+    return [workers for workers, its_loop in sigterm.busy() if its_loop is loop]
+
+
+async def _drain_handlers() -> None:
+    hosts = [host for host in hosts_on(asyncio.get_running_loop()) if host.state == "running"]
+    await asyncio.gather(
+        *(workers.drain() for workers in _busy_workers()),
+        *(host.runtime.topics.hand_back(host.settings.drain_timeout_s) for host in hosts),
+    )
+
+
+def _hurry() -> None:
+    for workers in _busy_workers():
+        workers.interrupt()
+    for host in hosts_on(asyncio.get_running_loop()):
+        host.runtime.hurry()
+
+
 async def _stop_hosts() -> None:
     """Stop all hosts on this loop gracefully and concurrently."""
-    loop = asyncio.get_running_loop()
-    hosts = hosts_on(loop)
-    # including those of clients
-    workers = [one for one, its_loop in sigterm.busy() if its_loop is loop]
-    await asyncio.gather(*(one.drain() for one in workers))
+    hosts = hosts_on(asyncio.get_running_loop())
+    await _drain_handlers()
     ends = await asyncio.gather(*(host.stop() for host in hosts), return_exceptions=True)
     for host, end in zip(hosts, ends, strict=True):
         if isinstance(end, Exception):

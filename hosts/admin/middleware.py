@@ -24,7 +24,14 @@ from quorate.hosts.admin import idempotency
 from quorate.hosts.admin.audit import TRACE
 from quorate.hosts.admin.connections import ClientConnections
 from quorate.hosts.admin.listener import visit_of
-from quorate.hosts.admin.parsing import CODINGS, HOST, coding, timeout_s, wants_events
+from quorate.hosts.admin.parsing import (
+    CODINGS,
+    HOST,
+    OPERATION_TIMEOUT_S,
+    coding,
+    timeout_s,
+    wants_events,
+)
 from quorate.hosts.admin.problems import plain, problem
 from quorate.hosts.admin.responses import refuse
 from quorate.hosts.admin.trace_context import traced
@@ -114,6 +121,7 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
                 return await handler(request)
             if operation.stream or (operation.events and wants_events(request)):
                 return await idempotency.checked(request, operation, handler)
+            request[OPERATION_TIMEOUT_S] = operation.timeout_s
             with _counted(request, operation):
                 async with asyncio.timeout(timeout_s(request) + GRACE_S):
                     return await idempotency.checked(request, operation, handler)

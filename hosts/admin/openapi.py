@@ -24,8 +24,8 @@ TIMEOUT = {
     "in": "query",
     "required": False,
     "description": "Timeout in seconds",
-    "schema": {**schema_of(Seconds), "maximum": TIMEOUT_MAX_S, "default": TIMEOUT_DEFAULT_S},
 }
+TIMEOUT_SCHEMA = {**schema_of(Seconds), "maximum": TIMEOUT_MAX_S}
 IDEMPOTENCY_KEY = {
     "name": "Idempotency-Key",
     "in": "header",
@@ -152,9 +152,10 @@ def _response(operation: Operation, status: int) -> dict[str, Any]:
 def _parameters(operation: Operation) -> list[Mapping[str, Any]]:
     fields = (one for one in operation.fields if one.where in ("path", "query", "header"))
     examples = load_examples().get(operation.name, {}).get("parameters", {})
+    timeout = TIMEOUT_SCHEMA | {"default": operation.timeout_s or TIMEOUT_DEFAULT_S}
     rows = [
         *(_parameter(operation, one) for one in fields),
-        *([TIMEOUT] if operation.waits else []),
+        *([TIMEOUT | {"schema": timeout}] if operation.waits else []),
         *([IDEMPOTENCY_KEY] if operation.is_audited else []),
     ]
     return [{**r, "example": examples[r["name"]]} if r["name"] in examples else r for r in rows]

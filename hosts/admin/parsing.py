@@ -23,6 +23,7 @@ CODINGS = ("identity", "gzip", "x-gzip", "deflate")
 
 HOST: web.AppKey[Host] = web.AppKey("host")
 SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
+OPERATION_TIMEOUT_S: web.RequestKey[float | None] = web.RequestKey("operation_timeout_s")
 """How much of the request's timeout was used before its handler started."""
 
 
@@ -30,7 +31,7 @@ def timeout_s(request: web.Request) -> float:
     """Return the request's timeout in seconds, from `?timeout=` or `Request-Timeout`."""
     text = request.query.get("timeout") or request.headers.get("Request-Timeout")
     if text is None:
-        text = str(TIMEOUT_DEFAULT_S)
+        text = str(request.get(OPERATION_TIMEOUT_S) or TIMEOUT_DEFAULT_S)
     try:
         seconds = float(text)
     except ValueError:

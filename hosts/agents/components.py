@@ -227,7 +227,7 @@ class AgentComponents:
             self.bindings,
             self.hosts,
             self.classes,
-            move=lambda name, to: self.migration.move(name, to, ends_streams=False),
+            move=lambda name, to: self.migration.move(name, to, interrupts=False),
             probe=context.probe or nothing_measured,
         )
         self.migration = MigrationSource(
@@ -239,6 +239,7 @@ class AgentComponents:
             classes=self.classes,
             activations=self.activations,
             inbox=self.inbox,
+            runs=self.local_runs,
             check_hosts=check_hosts,
             vouch=self.calls.on_left,
             carry=self.streams.carry,
@@ -257,6 +258,7 @@ class AgentComponents:
             candidates=self.placement.candidates,
             move=self.migration.move,
             live=self.activations.live,
+            running_steps=self.local_runs.gate.running,
         )
         self.minority = Minority(
             context,

@@ -6,6 +6,7 @@ random generator, the connections and the Raft group come from `context`.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,6 +15,7 @@ from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
 from quorate.hosts.agents.components import AgentComponents
 from quorate.hosts.agents.health.watchdog import LoopStall, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
+from quorate.hosts.agents.migration.shutdown import AgentShutdown
 from quorate.hosts.agents.runs.concurrency_keys import PLACES
 from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.model.classes import ANY
@@ -57,6 +59,7 @@ class AgentEngine:
             context, queues, topics, check_hosts=self._check_hosts, statistics=self.statistics
         )
         self.facade = self.parts.agents
+        self.shutdown = AgentShutdown(context, parts=self.parts)
         self.live = self.parts.activations.live
         self.tenancy = self.parts.lease
         self._watchdog: Watchdog | None = None
@@ -293,17 +296,22 @@ class AgentEngine:
 
     # --- shutdown ---------------------------------------------------------------------------------
 
-    async def leave(self, timeout_s: float) -> None:
-        """Move this host's agents to other hosts, if there are any, within the timeout."""
+    async def leave(self, timeout_s: float, handlers: asyncio.Task[None]) -> None:
+        """Move this host's agents or finish their work. See `AgentShutdown.run`."""
         if not self._stopped:
+            await self.shutdown.run(timeout_s, handlers)
             self.parts.activations.is_stopping = True
             await self.parts.ownership.leave(OWNERS_LEAVE_S)
-            await self.parts.drain.leave(timeout_s)
+
+    def hurry(self) -> None:
+        """Make `leave` wait no longer for running work."""
+        self.parts.local_runs.gate.hurry()
 
     def be_quiet(self, failure: QuorateError | None) -> None:
         """Stop all background work immediately. Safe to call twice."""
         parts = self.parts
         self._stopped = True
+        self.hurry()
         parts.lease.stop()
         parts.hosts.changed.stop()
         parts.calls.stop(failure)

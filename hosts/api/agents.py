@@ -28,7 +28,7 @@ from quorate.hosts.api.fields import (
 )
 from quorate.hosts.api.formatting import agent_tables as tables
 from quorate.hosts.api.hosts import Amounts, Labels
-from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
+from quorate.hosts.api.operation import DRAIN_TIMEOUT_S, Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pagination import Page, first_of, fitting
 
 if TYPE_CHECKING:
@@ -327,6 +327,7 @@ class Move(OneAgent):
     f"POST {AGENT}/move",
     python="Agents.move",
     client="agents.move",
+    timeout_s=DRAIN_TIMEOUT_S,
     command=Command(
         "agent move",
         "name",

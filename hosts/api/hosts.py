@@ -11,7 +11,7 @@ from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import BODY, Amount, Empty, LeaseId
 from quorate.hosts.api.formatting import agent_tables as tables
-from quorate.hosts.api.operation import Argument, Command, Operation
+from quorate.hosts.api.operation import DRAIN_TIMEOUT_S, Argument, Command, Operation
 
 SECTION = "Agents"
 HOST = "/v1/hosts/{id}"
@@ -106,6 +106,7 @@ class Drained(Struct):
     "hosts.drain",
     f"POST {HOST}/drain",
     python="Agents.drain",
+    timeout_s=DRAIN_TIMEOUT_S,
     command=(
         Command("hosts drain", "id", show="{id} is drained: {moved} agents moved"),
         Command(

@@ -13,7 +13,7 @@ from quorate.hosts.api.cluster import Member, view_of
 from quorate.hosts.api.fields import Empty, Word
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.health import Finding
-from quorate.hosts.api.operation import Argument, Command, Operation
+from quorate.hosts.api.operation import REMOVE_TIMEOUT_S, Argument, Command, Operation
 
 SECTION = "Host and cluster"
 MEMBER = "/v1/members/{member}"
@@ -123,6 +123,7 @@ class Removed(Struct):
     "members.remove",
     f"DELETE {MEMBER}",
     python="Members.remove",
+    timeout_s=REMOVE_TIMEOUT_S,
     command=Command("member remove", ID, "--force --request-id", show="{member} is removed"),
     role="admin",
 )

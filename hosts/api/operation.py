@@ -22,6 +22,10 @@ PARAMETER = re.compile(r"\{(\w+)(\+?)\}")
 WAITING = frozenset({"timeout", "wait_for", "durable"})
 """Query parameters that only control what a request waits for. A retry may change them."""
 
+DRAIN_TIMEOUT_S = 30.0
+"""The default timeout of the operations that wait for running steps."""
+REMOVE_TIMEOUT_S = 2 * DRAIN_TIMEOUT_S
+
 Transport = Literal["python", "client", "command"]
 Handler = Callable[[Any, Any], Awaitable[Any]]
 """async (call, request) -> response"""
@@ -113,6 +117,8 @@ class Operation(Struct, dict=True):
     """False if the operation can write on a host that cannot reach a majority."""
     waits: bool = True
     """False if the host answers from its own state, so that no timeout is documented."""
+    timeout_s: float | None = None
+    """The default timeout, if it is not the usual one of the transport."""
 
     statuses: tuple[int, ...] = (200,)
     """The statuses of successful responses. A handler's response has the first."""

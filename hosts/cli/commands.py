@@ -64,6 +64,8 @@ def add(commands: Any, ask: Ask, name: str, verb: str | None = None) -> None:
     for operation, command in [by_verb[verb]] if verb in by_verb else by_verb.values():
         parser = ask(commands, command.verb or name, command.about or _lower(operation.summary))
         parser.set_defaults(**command.defaults)
+        if operation.timeout_s is not None:
+            parser.set_defaults(timeout=operation.timeout_s)
         for argument in command.arguments or _usual_arguments(operation):
             if isinstance(argument, tuple):
                 group = parser.add_mutually_exclusive_group()

@@ -26,6 +26,7 @@ from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owner_links import check_link
+from quorate.hosts.api.operation import DRAIN_TIMEOUT_S
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
@@ -112,6 +113,8 @@ class RemoteAgents(Agents):
     async def move(
         self, name: str, to: str, strategy: str | None = None, **change: Unpack[WriteKeywords]
     ) -> Location:
+        if change.get("timeout") is None:
+            change["timeout"] = max(DRAIN_TIMEOUT_S, self._transport.seconds(None))
         return await self._transport.order("agents.move", name, to, strategy, **change)
 
     async def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None:

@@ -277,10 +277,11 @@ class RemoteClient(Client):
         **fields: Any,
     ) -> Any:
         link, once = self._parts.link, self._parts.transport.once
-        send = link.change if table.callable_by_name(operation).writes else link.read
+        declared = table.callable_by_name(operation)
+        send = link.change if declared.writes else link.read
         return await once.again(
             lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),
-            timeout=timeout,
+            timeout=declared.timeout_s if timeout is None else timeout,
             request_id=request_id,
         )
 

@@ -22,9 +22,8 @@ from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues import sigterm
-from quorate.hosts.queues.handler_runner import GRACE_S
 from quorate.hosts.queues.worker_messages import CALL_S
-from quorate.hosts.queues.workers import SUSPECT_POLL_S
+from quorate.hosts.queues.workers import GRACE_S, SUSPECT_POLL_S
 from quorate.hosts.topics import remote_groups, rows
 from quorate.hosts.topics.consumers import Consumers, Process, hand_back_all
 from quorate.hosts.topics.remote_groups import ROUND_MESSAGES, Answer, ConsumerGroupId, State
@@ -66,7 +65,12 @@ class RemoteGroups:
         self.is_leaving = True
         for share in self._shares.values():
             share.is_leaving = True
-        await hand_back_all([*self._shares.values()])
+        await hand_back_all([*self._shares.values()], self.grace_s)
+
+    def interrupt(self) -> None:
+        """End the grace period of the handlers now."""
+        for share in self._shares.values():
+            share.interrupt()
 
     def stop(self) -> None:
         """Make waiting members raise `Stopped`."""

@@ -49,6 +49,10 @@ class Reporter:
         self._full = self._is_removed = False
         self._agents_rest = False
         self.leaders_total = 0
+        self.expects_removal = False
+        """Whether this host has handed over its work in order to be removed."""
+        self.stopping_peers: set[str] = set()
+        """The hosts that have announced a graceful stop since their link last came up."""
 
     def listen_to(
         self, partition: Partition, leases: Leases, stores: Stores, agents: AgentEngine
@@ -123,7 +127,7 @@ class Reporter:
     def on_removed(self, is_removed: bool) -> None:
         if is_removed and not self._is_removed:
             text = "this host was removed from the cluster: stop it, or add it again"
-            self._tell("host.removed", text, "warning")
+            self._tell("host.removed", text, "info" if self.expects_removal else "warning")
         self._is_removed = is_removed
 
     def on_notice(self, text: str, *, storage_full: bool) -> None:
@@ -161,6 +165,8 @@ class Reporter:
         for peer in event.peers:
             if event.kind == "healed":
                 self._tell("hosts.up", f"host {peer} is reachable again", peer=peer)
+            elif peer in self.stopping_peers:
+                self._tell("hosts.down", f"host {peer} is unreachable: it was stopped", peer=peer)
             else:
                 how = ONE_WAY.get(status.one_way.get(peer, ""), ": it is down, or cut off")
                 self._tell("hosts.down", f"host {peer} is unreachable{how}", level, peer=peer)
@@ -178,7 +184,8 @@ class Reporter:
 
     def _on_lease_lost(self, lease: int, why: str) -> None:
         text = f"lease {lease} is lost, along with its locks, names and keys: {why}"
-        self._tell("lease.lost", text, "warning", lease=str(lease))
+        level = "info" if self._is_removed and self.expects_removal else "warning"
+        self._tell("lease.lost", text, level, lease=str(lease))
 
     def _on_agents_lease(self, state: str) -> None:
         rested, self._agents_rest = self._agents_rest, state != "held"

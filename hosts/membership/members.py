@@ -29,8 +29,10 @@ from quorate.core.public_api import PublicApi
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import Retry
 from quorate.hosts.agents.directory import host_overrides
+from quorate.hosts.api.operation import REMOVE_TIMEOUT_S
 from quorate.hosts.membership.addresses import check_dialled
 from quorate.hosts.membership.client_redirect import ClientRedirector
+from quorate.hosts.membership.work_handover import WorkHandOver
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
 from quorate.hosts.stores.handover import HandOver
@@ -58,7 +60,7 @@ class Members(PublicApi):
     Any host can make a change, because it forwards the request to the leader.
     """
 
-    _quorate_hidden = "announce ask_leader departure keep_addresses"
+    _quorate_hidden = "announce ask_leader departure keep_addresses work"
 
     def __init__(
         self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil
@@ -71,6 +73,7 @@ class Members(PublicApi):
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self._hand_over = HandOver(runtime)
         self.departure = ClientRedirector(runtime)
+        self.work = WorkHandOver(runtime)
         runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
         runtime.group.requests.handle(TRANSFER, self._on_transfer)
@@ -197,10 +200,11 @@ class Members(PublicApi):
     ) -> None:
         """Remove a member, which may be the leader or this host.
 
-        A reachable member first sends its clients to other hosts, within half of `timeout`. It then
-        hands over the store keys that no other member has. Once it learns of its removal, it
-        rejects calls. An unreachable member hands nothing over. Its removal is refused if it has
-        the last copy of some keys, and otherwise loses only the updates that it never replicated.
+        A reachable member first sends its clients and agents to other hosts and lets its running
+        work finish, within half of `timeout`. It then hands over the store keys that no other
+        member has. Once it learns of its removal, it rejects calls. An unreachable member hands
+        nothing over. Its removal is refused if it has the last copy of some keys, and otherwise
+        loses only the updates that it never replicated.
 
         Args:
             host_id: The ID of the member.
@@ -208,7 +212,7 @@ class Members(PublicApi):
                 are lost, including the eventual state of agents. If the remaining voters would lack
                 a reachable majority, also demote as many unreachable voters as necessary. Until
                 they have caught up, strong writes are on fewer disks and are lost with those disks.
-            timeout: Seconds to wait, 10 by default.
+            timeout: Seconds to wait, 60 by default.
             request_id: Makes the call idempotent. A repeated call does not remove a host that was
                 added again in the meantime.
             retry: The number of attempts, or a `Retry` policy. By default there is one attempt.
@@ -231,18 +235,29 @@ class Members(PublicApi):
             if was is None:
                 was = await self._was(host_id, request_id, left_s)
             if present is not None and was[0] in ("", present.folder):
-                now = asyncio.get_running_loop().time
-                until = now() + left_s
-                if not force:
-                    await self.departure.before_removing(host_id, left_s / 2)
-                    await self._hand_over.before_removing(host_id, until - now())
-                await self._change(Change("remove", host_id, force=force), until - now())
-                if host_id != self._me:
-                    with suppress(QuorateError):  # the next `add` deletes what is left
-                        members = self._runtime.configuration.ids - {host_id}
-                        await host_overrides.prune(self._group, members, max(0.0, until - now()))
+                await self._remove(host_id, left_s, force=force)
 
-        await self._again(attempt, {"timeout": timeout, "request_id": request_id, "retry": retry})
+        seconds = REMOVE_TIMEOUT_S if timeout is None else timeout
+        await self._again(attempt, {"timeout": seconds, "request_id": request_id, "retry": retry})
+
+    async def _remove(self, host_id: str, timeout_s: float, *, force: bool) -> None:
+        now = asyncio.get_running_loop().time
+        until = now() + timeout_s
+        try:
+            if not force:
+                await asyncio.gather(
+                    self.departure.before_removing(host_id, timeout_s / 2),
+                    self.work.before_removing(host_id, timeout_s / 2, timeout_s),
+                )
+                await self._hand_over.before_removing(host_id, until - now())
+            await self._change(Change("remove", host_id, force=force), until - now())
+        except QuorateError:
+            self.work.after_failed_removal(host_id)
+            raise
+        if host_id != self._me:
+            with suppress(QuorateError):  # the next `add` deletes what is left
+                members = self._runtime.configuration.ids - {host_id}
+                await host_overrides.prune(self._group, members, max(0.0, until - now()))
 
     async def _was(self, host_id: str, request_id: str | None, left_s: float) -> list[str]:
         """Return [folder ID] of the member at the request's first attempt. Raises `NotFound`."""

@@ -36,7 +36,6 @@ from quorate.hosts.queues.worker_messages import View
 log = logging.getLogger("quorate.queues")
 
 WORKERS_MAX: Final = 1024
-GRACE_S: Final = 5.0
 CLEAN_UP_S: Final = 1.0
 """How long a cancelled handler may clean up before its job is handed back."""
 ALONE_S: Final = 60.0
@@ -135,7 +134,6 @@ class Worker:
 
     def __init__(self, home: QueueRef, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
         self._home, self._limits, self._workers = home, limits, home.jobs.workers
-        self.grace_s = GRACE_S if limits.grace_s is None else limits.grace_s
         self._loop = asyncio.get_running_loop()
         self._is_stopping = False
         self._idle: dict[asyncio.Task[Any], None] = {}
@@ -146,6 +144,12 @@ class Worker:
         """One timer for all attempts, because most end long before their first renewal."""
         self._has_declined = False
         self.tasks = [self._workers.spawn(self._serve(*slot)) for slot in slots]
+
+    @property
+    def grace_s(self) -> float:
+        """How long its handlers may take to finish after `stop`."""
+        grace_s = self._limits.grace_s
+        return self._workers.default_grace_s if grace_s is None else grace_s
 
     def stop(self, *, is_cancelled: bool = False) -> None:
         """Take no more jobs, and interrupt the handlers that outlast the grace period."""

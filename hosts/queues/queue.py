@@ -402,8 +402,8 @@ class Queue(Generic[V]):
             ttl: Seconds after this process dies until other workers get its jobs.
             grace: Seconds that jobs in progress get to finish when the host or client stops, or
                 when this call is cancelled. Unfinished jobs are then handed back, and the attempt
-                does not count. The default is 5, but a cancellation then interrupts async
-                handlers at once.
+                does not count. The default is the host's `drain_timeout_s`, or 30 on a client,
+                but a cancellation then interrupts async handlers at once.
 
         Raises:
             Stopped: The host has stopped or left the cluster, or the client was closed.

@@ -29,6 +29,7 @@ class Drainable(Protocol):
     @property
     def is_busy(self) -> bool: ...
     def drain(self) -> Coroutine[Any, Any, None]: ...
+    def interrupt(self) -> None: ...
 
 
 _protected: Final = WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop]()
@@ -37,10 +38,19 @@ _protected: Final = WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop]()
 def protect(workers: Drainable) -> None:
     """Drain these workers at SIGTERM. Call it on their event loop."""
     loop = asyncio.get_running_loop()
-    is_virtual = type(loop).call_soon_threadsafe is asyncio.AbstractEventLoop.call_soon_threadsafe
-    if workers not in _protected and not is_virtual:
+    if workers not in _protected and not is_virtual(loop):
         _protected[workers] = loop
         install()
+
+
+def is_virtual(loop: asyncio.AbstractEventLoop) -> bool:
+    """Return whether a loop runs in virtual time, where no signal concerns it."""
+    return type(loop).call_soon_threadsafe is asyncio.AbstractEventLoop.call_soon_threadsafe
+
+
+def is_own(handler: object) -> bool:
+    """Return whether a signal handler is that of this module."""
+    return handler is _on_sigterm
 
 
 def release(workers: Drainable) -> None:

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("quorate.queues")
 
 T = TypeVar("T")
+GRACE_S: Final = 30.0
+"""The default grace period of a client's handlers. A host uses its `drain_timeout_s`."""
 REPORT_S: Final = 6.0
 """How long a stop waits, after the grace period, for the cluster to confirm the last reports."""
 STOPPED: Final = "the host or client of this worker has stopped"
@@ -43,9 +45,10 @@ a batch, so the wait must be short."""
 class WorkerHandle(Protocol):
     """The parts of `Worker` that `Workers` uses."""
 
-    grace_s: float
     tasks: list[asyncio.Task[None]]
 
+    @property
+    def grace_s(self) -> float: ...
     def stop(self, *, is_cancelled: bool = False) -> None: ...
     def interrupt(self) -> None: ...
 
@@ -76,6 +79,7 @@ class Workers:
         """Cleared from `drain` until `resume` or `close`."""
         self._is_active.set()
         self._is_closed = False
+        self.default_grace_s = GRACE_S
         self.on_drain: Callable[[], None] = lambda: None
         """Called when a shutdown begins, before it waits for the jobs."""
 
@@ -415,6 +419,13 @@ class Workers:
                 "workers get them after their ttl"
             )
 
+    def interrupt(self) -> None:
+        """Take no more jobs, and end the grace period of the running ones now."""
+        if not self._is_closed:
+            self._is_active.clear()
+        for worker in self._running:
+            worker.interrupt()
+
     def resume(self) -> None:
         """Take jobs again after `drain`."""
         self._is_active.set()
@@ -424,8 +435,7 @@ class Workers:
         self._is_closed = True
         self._is_active.set()
         sigterm.release(self)
-        for worker in self._running:
-            worker.interrupt()
+        self.interrupt()
         for fetcher in list(self._fetchers.values()):
             fetcher.close(Stopped(STOPPED))
         for key in list(self._held):

@@ -25,7 +25,7 @@ from quorate.core.group.leases import Leases
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.name_registry import Registry
 from quorate.core.group.request_id_expiry import RequestIdExpiry
-from quorate.core.group.rpc import URGENT
+from quorate.core.group.rpc import URGENT, Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.time_keeper import TimeKeeper
 from quorate.core.machine.write_batch import EVENT_FIELDS, TOPICS
@@ -83,6 +83,7 @@ from quorate.hosts.topics.topics import Topics
 log = logging.getLogger("quorate")
 
 OnFatal = Callable[[BaseException], None]
+STOPPING = "host.stopping"
 ROUTED = frozenset((RELAY, "req", "res", *AGENT_MESSAGES))
 """The message types that pass through the relay. Raft and the stores use only direct links."""
 
@@ -184,11 +185,13 @@ class Runtime(Hooks):
         context = _agent_context(self)
         self.topics = Topics(context, self._start_topic_handler)
         self.queues = Jobs(self.group, self.relay.is_up)
+        self.queues.workers.default_grace_s = settings.drain_timeout_s
         self._queue_maintenance = Maintenance(context, self.queues)
         self.agents = AgentEngine(
             context, self.queues, self.topics, self._queue_maintenance.on_beat
         )
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
+        self.group.requests.handle(STOPPING, self._on_peer_stopping)
         self._waking: Waker | None = None
         copies = self.dependencies.make_copies(folder, self.stores)
         self.backups = BackupHandler(self, self.stores, self.agents.parts.states.pause, copies)
@@ -488,6 +491,7 @@ class Runtime(Hooks):
         if self.driver is not None:
             self.driver.on_peer(peer, up=up)
         if up:
+            self.reporter.stopping_peers.discard(peer)
             self.bootstrap.on_peer(peer)
             self.time_keeper.on_members()
         self._check_quorum()
@@ -546,6 +550,31 @@ class Runtime(Hooks):
         return others, self.configuration.voters
 
     # --- shutdown ---------------------------------------------------------------------------------
+
+    async def announce_stop(self, timeout_s: float) -> None:
+        """Tell the other hosts that this one stops on purpose, so that they do not warn of it."""
+        peers = [peer for peer in self._members_to_compare()[0] if self.relay.is_up(peer)]
+        notices = (self.group.requests.ask(peer, STOPPING, [], timeout_s) for peer in peers)
+        await asyncio.gather(*notices, return_exceptions=True)  # earlier releases refuse it
+
+    def _on_peer_stopping(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self.reporter.stopping_peers.add(peer)
+        reply(True)
+
+    async def drain_handlers(self) -> None:
+        """Take no more jobs and messages, and let the running handlers finish."""
+        workers = self.queues.workers
+        await asyncio.gather(workers.drain(), self.topics.hand_back(workers.default_grace_s))
+
+    def interrupt_handlers(self) -> None:
+        """End the grace period of `drain_handlers` now."""
+        self.queues.workers.interrupt()
+        self.topics.interrupt()
+
+    def hurry(self) -> None:
+        """Make a graceful shutdown interrupt its steps and handlers instead of waiting for them."""
+        self.interrupt_handlers()
+        self.agents.hurry()
 
     def be_quiet(self, failure: QuorateError | None) -> None:
         """Stop all background activity.

@@ -123,7 +123,8 @@ class Settings(PublicApi):
         labels: Labels of this host, which the `needs=` option of an agent can require.
         capacity: The resources that this host offers to agents: `memory_mb`, `cpu`, `slots`, or any
             other name used in `resources=`. `memory_mb` and `cpu` are measured if they are omitted.
-        drain_timeout_s: The time limit for moving agents to other hosts when this host stops.
+        drain_timeout_s: How long a stopping host waits for its running steps, jobs and handlers,
+            and for its agents to move to other hosts.
         calls_pending_max: The maximum number of agent calls from this host that can wait for an
             answer at once.
         inflight_ops_max: The maximum number of commands in flight to the Raft group.

@@ -18,7 +18,7 @@ from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
-from quorate.hosts.queues.handler_runner import CLEAN_UP_S, GRACE_S
+from quorate.hosts.queues.handler_runner import CLEAN_UP_S
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
@@ -143,9 +143,9 @@ class Consumers(ABC):
 
     # --- shutdown ---------------------------------------------------------------------------------
 
-    async def drain(self) -> None:
-        """Give the handlers of `work()` the grace period of jobs, and then cancel them."""
-        await self._wait_idle(GRACE_S)
+    async def drain(self, grace_s: float) -> None:
+        """Give the handlers of `work()` their grace period, and then cancel them."""
+        await self._wait_idle(grace_s)
         self.interrupt()
         await self._wait_idle(CLEAN_UP_S)
 
@@ -175,9 +175,9 @@ class Consumers(ABC):
             member.notification.stop()
 
 
-async def hand_back_all(groups: Collection[Consumers]) -> None:
+async def hand_back_all(groups: Collection[Consumers], grace_s: float) -> None:
     """Let the handlers of a process that is leaving finish, and hand back its other messages."""
-    await asyncio.gather(*(one.drain() for one in groups if one.working))
+    await asyncio.gather(*(group.drain(grace_s) for group in groups if group.working))
     with suppress(TimeoutError):  # the rest is taken over when the session lease ends
         async with asyncio.timeout(HAND_BACK_S):
-            await asyncio.gather(*(one.hand_back() for one in groups))
+            await asyncio.gather(*(group.hand_back() for group in groups))

@@ -252,11 +252,12 @@ class Topics:
         for share in self._known_shares.values():
             share.is_leaving = is_leaving
 
-    async def hand_back(self) -> None:
+    async def hand_back(self, grace_s: float) -> None:
         """Let handlers finish, and hand back the other messages, in a graceful shutdown."""
         self.stop_taking()
         if self._shares and not self.background.stopped:
-            await self._group.own_loop.bring(partial(hand_back_all, [*self._shares.values()]))
+            shares = [*self._shares.values()]
+            await self._group.own_loop.bring(partial(hand_back_all, shares, grace_s))
 
     def interrupt(self) -> None:
         """End the grace period of the handlers now."""

@@ -627,7 +627,8 @@ class Agents(PublicApi):
     ) -> Location:
         """Migrate an agent to another host. Callers notice a pause, and messages stay in order.
 
-        If the move cannot be completed, the agent continues on its old host.
+        The agent's running steps finish first, unless they outlast the timeout. If the move cannot
+        be completed, the agent continues on its old host.
 
         Args:
             name: The name of the agent.
@@ -635,7 +636,8 @@ class Agents(PublicApi):
             strategy: `"checkpoint_restore"` and `"state_transfer"` also transfer `self.state.local`
                 and the result of `on_checkpoint`. `"cold_start"` transfers only `self.state`.
                 Defaults to the class's `migration`.
-            **change: `timeout` in seconds, `request_id` and `retry`.
+            **change: `timeout` in seconds, `request_id` and `retry`. The timeout defaults to the
+                `drain_timeout_s` setting.
 
         Returns:
             The agent's new location.
@@ -650,6 +652,8 @@ class Agents(PublicApi):
         """
         check_name(name)
         self._group.own_loop.check()
+        if change.get("timeout") is None:
+            change["timeout"] = max(self._drain_timeout_s, self._group.seconds(None))
         return await self._group.once.again(
             lambda left_s: self._migration.move(name, to, strategy, left_s), **change
         )

@@ -1,17 +1,14 @@
 """Moves every agent off this host, for a drain or a graceful shutdown.
 
 The host first stops accepting placements. Each agent then moves to the host that placement chooses.
-An agent with an open stream may finish it first, without delaying the others.
-
-A drain retries until its deadline, because other hosts may gain capacity. A shutdown gives up as
-soon as no other host can take agents or this host loses the majority. The remaining agents then
-fail over when the lease ends.
+An agent with a running step or an open stream may finish it first, without delaying the others. A
+drain retries until its deadline, because other hosts may gain capacity.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Container, Coroutine, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -34,7 +31,7 @@ class Move(Protocol):
     """Moves an agent to another host. Raises `QuorateError`."""
 
     def __call__(
-        self, name: str, to: str, *, timeout: float | None, ends_streams: bool = True
+        self, name: str, to: str, *, timeout: float | None, interrupts: bool = True
     ) -> Coroutine[Any, Any, object]: ...
 
 
@@ -48,6 +45,8 @@ class Drain:
     candidates: Candidates
     move: Move
     live: Mapping[str, Activation]
+    running_steps: Container[str]
+    """The agents that have a running step."""
 
     def __post_init__(self) -> None:
         self._group = self.context.group
@@ -56,18 +55,16 @@ class Drain:
     async def run(self, until: float) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
         await self.lease.tell(max(0.1, until - self._now()))
-        streaming: dict[str, asyncio.Task[tuple[int, str]]] = {}
-        """Agents that leave when their streams and shared turns have ended."""
+        busy: dict[str, asyncio.Task[tuple[int, str]]] = {}
+        """Agents that leave when their steps, streams and shared turns have ended."""
         try:
-            moved = await self._move_all(until, streaming)
-            return moved + sum([count for count, _ in await asyncio.gather(*streaming.values())])
+            moved = await self._move_all(until, busy)
+            return moved + sum([count for count, _ in await asyncio.gather(*busy.values())])
         finally:
-            for task in streaming.values():
+            for task in busy.values():
                 task.cancel()
 
-    async def _move_all(
-        self, until: float, streaming: dict[str, asyncio.Task[tuple[int, str]]]
-    ) -> int:
+    async def _move_all(self, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]) -> int:
         moved = 0
         problem = ""
         while records := self._group.machine.agents_on(self.lease.lease, limit=PAGE_AGENTS):
@@ -76,24 +73,31 @@ class Drain:
                     f"{len(records)} agents are still on host {self.context.host_id!r}: "
                     f"{problem or 'the deadline passed'}"
                 )
-            names = [record.name for record in records if record.name not in streaming]
-            for name in names:
-                activation = self.live.get(name)
-                if activation is not None and activation.long_turns():
-                    work = self._move_one(name, until, until - self._now())
-                    streaming[name] = start_task(self.context.loop, work)
-            waiting = iter([name for name in names if name not in streaming])
+            names = [record.name for record in records if record.name not in busy]
+            idle = [name for name in names if not self._move_if_busy(name, until, busy)]
+            # An agent may become busy while those before it move.
+            waiting = (name for name in idle if not self._move_if_busy(name, until, busy))
             workers = min(AT_ONCE_MOVES, len(names))
             results = await asyncio.gather(
                 *(self._move_some(waiting, until) for _ in range(workers))
             )
-            ended = [name for name, task in streaming.items() if task.done()]
-            results += [streaming.pop(name).result() for name in ended]
+            ended = [name for name, task in busy.items() if task.done()]
+            results += [busy.pop(name).result() for name in ended]
             moved += sum(count for count, _ in results)
             problem = next((text for _, text in results if text), problem)
             if not any(count for count, _ in results):
                 await asyncio.sleep(AGAIN_S)
         return moved
+
+    def _move_if_busy(
+        self, name: str, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]
+    ) -> bool:
+        """Start the move of an agent that may need the whole time, and return whether it does."""
+        activation = self.live.get(name)
+        if activation is not None and (name in self.running_steps or activation.long_turns()):
+            work = self._move_one(name, until, until - self._now())
+            busy[name] = start_task(self.context.loop, work)
+        return name in busy
 
     async def _move_some(self, names: Iterator[str], until: float) -> tuple[int, str]:
         """Move agents from a shared iterator. Returns (the number moved, the last error)."""
@@ -113,34 +117,7 @@ class Drain:
         try:
             to = self.candidates.choose_for(record).id
             timeout_s = min(longest_s, max(0.05, left_s))
-            await self.move(name, to, timeout=timeout_s, ends_streams=left_s <= longest_s)
+            await self.move(name, to, timeout=timeout_s, interrupts=left_s <= longest_s)
         except QuorateError as error:
             return 0, str(error)
         return 1, ""
-
-    async def leave(self, timeout_s: float) -> None:
-        """Drain at shutdown for as long as another host can take agents, and log any failure."""
-        lease = self.lease.lease
-        if not lease or self._why_impossible() or not self._group.machine.agents_on_count(lease):
-            return
-        self.lease.is_leaving = True
-        drain = start_task(self.context.loop, self.run(self._now() + timeout_s))
-        why = ""
-        try:
-            while not drain.done() and not (why := self._why_impossible()):
-                await asyncio.wait([drain], timeout=AGAIN_S)
-        finally:
-            drain.cancel()
-            (end,) = await asyncio.gather(drain, return_exceptions=True)
-        if isinstance(end, asyncio.CancelledError):
-            end = why
-        if not isinstance(end, int):
-            self.context.on_problem(f"not all agents could be moved: {end}")
-
-    def _why_impossible(self) -> str:
-        """Return why no agent can leave this host now, or an empty string."""
-        if self.context.cut_off():
-            return "this host cannot reach a majority"
-        if not self.candidates.anyone_else():
-            return "no other host that takes agents can be reached"
-        return ""

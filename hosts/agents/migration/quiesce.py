@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 STREAMS_SHARE: Final = 0.8
 """The fraction of a move's timeout for which the agent's streams and shared turns may continue."""
+HAND_OVER_S: Final = 2.0
+"""Running steps get the same share, or all of the timeout except this much if that is more."""
 PAUSE_S: Final = 10.0
 """The longest time for which a move delays a message while it waits for shared turns."""
 PAUSE_MIN_S: Final = 0.05
@@ -57,11 +59,11 @@ def _ended(activation: Activation, turn: Turn) -> asyncio.Future[None]:
 
 
 async def stand_still(
-    activation: Activation, until: float, *, streams_until: float, ends_streams: bool
+    activation: Activation, until: float, *, streams_until: float, interrupts: bool
 ) -> None:
     """Pause the agent and wait until no turn runs. Raises `Timeout`, `Fenced`.
 
-    At `streams_until`, open streams and shared turns are ended if `ends_streams` is true. Otherwise
+    At `streams_until`, open streams and shared turns are ended if `interrupts` is true. Otherwise
     the move fails.
     """
     now = activation.host.now
@@ -72,7 +74,7 @@ async def stand_still(
         await asyncio.wait(ended, timeout=streams_until - now())
     # A last short pause lets the quick shared turns finish.
     if not await _quiesce(activation, now() + (until - now()) / 8) and activation.long_turns():
-        if ends_streams:
+        if interrupts:
             activation.end_streams("the agent is moving to another host")
         else:
             until = now()

@@ -7,6 +7,7 @@ is in the group. If the outcome of the binding is unknown, the source resolves i
 anything else.
 
     source                                    group            target
+    let the running steps finish
     cover(token of the agent's writes) ----------------------->  waits for its replica
     quiesce, checkpoint
     prepare(checkpoint, token)        ------------------------>  holds it, not running
@@ -36,6 +37,7 @@ from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
+    HAND_OVER_S,
     STREAMS_SHARE,
     checkpoint_of,
     stand_still,
@@ -55,6 +57,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.directory.hosts import AgentHosts, HostRow
     from quorate.hosts.agents.messaging.inbox import Inbox
+    from quorate.hosts.agents.runs.local_runs import LocalRuns
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.context import AgentContext
 
@@ -85,6 +88,7 @@ class MigrationSource:
     classes: Classes
     activations: Activations
     inbox: Inbox
+    runs: LocalRuns
     check_hosts: Callable[[], None]
     vouch: Callable[[str, int, int], None]
     carry: Callable[[str, int, str, float], Awaitable[None]]
@@ -118,12 +122,12 @@ class MigrationSource:
         strategy: str | None = None,
         timeout: float | None = None,
         *,
-        ends_streams: bool = True,
+        interrupts: bool = True,
     ) -> Location:
         """Move an agent from any host to the host `to`, and return its new location.
 
-        See `Agents.move` for the errors. With `ends_streams`, streams and shared turns that outlast
-        `STREAMS_SHARE` of the timeout are ended. Otherwise the agent stays.
+        See `Agents.move` for the errors. With `interrupts`, the steps, streams and shared turns
+        that outlast their share of the timeout are ended. Otherwise the agent stays.
         """
         if strategy is not None and strategy not in CHOICES["migration"]:
             raise UsageError(f"strategy={strategy!r}: use one of {', '.join(CHOICES['migration'])}")
@@ -146,14 +150,14 @@ class MigrationSource:
                     f"agent {name!r} was not moved to {to!r} in time; it stays on its current host"
                 )
             if self.lease.covers(record):
-                work = self._from_here(record, to, strategy, until, ends_streams=ends_streams)
+                work = self._from_here(record, to, strategy, until, interrupts=interrupts)
                 return await self._by(until, name, work)
             if not self.directory.runs(record):
                 await self.directory.wait(name, min(until, self._now() + 0.2))
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
-            if not ends_streams and self.hosts.speaks(record.host) > 1:
-                order.append(ends_streams)
+            if not interrupts and self.hosts.speaks(record.host) > 1:
+                order.append(interrupts)
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:
                 return Location(str(answer[0]), int(answer[1]), "active")
@@ -176,7 +180,7 @@ class MigrationSource:
         return task
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
-        name, to, strategy, left_ms, *ends_streams = args
+        name, to, strategy, left_ms, *interrupts = args
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:
@@ -184,7 +188,7 @@ class MigrationSource:
             if record is None or not self.lease.covers(record):
                 return None
             place = await self._from_here(
-                record, str(to), strategy, until, ends_streams=ends_streams != [False]
+                record, str(to), strategy, until, interrupts=interrupts != [False]
             )
             return [place.host, place.epoch]
 
@@ -199,11 +203,35 @@ class MigrationSource:
         strategy: str | None,
         until: float,
         *,
-        ends_streams: bool,
+        interrupts: bool,
+    ) -> Location:
+        name, gate = record.name, self.runs.gate
+        await self._find_host(record, to, until)
+        left_s = until - self._now()
+        streams_until = self._now() + STREAMS_SHARE * left_s
+        with gate.moving(name):
+            await gate.wait_finished(name, max(STREAMS_SHARE * left_s, left_s - HAND_OVER_S))
+            self._check_steps(name, interrupts=interrupts)
+            return await self._hand_over(
+                record, to, strategy, until, streams_until, interrupts=interrupts
+            )
+
+    def _check_steps(self, name: str, *, interrupts: bool) -> None:
+        if name in self.runs.gate.running and not interrupts:
+            raise Timeout(f"agent {name!r}: a step is still running, and it was not moved")
+
+    async def _hand_over(
+        self,
+        record: AgentRecord,
+        to: str,
+        strategy: str | None,
+        until: float,
+        streams_until: float,
+        *,
+        interrupts: bool,
     ) -> Location:
         name = record.name
         row = await self._find_host(record, to, until)
-        streams_until = self._now() + STREAMS_SHARE * (until - self._now())
         activation = self.activations.live.get(name)
         if activation is not None and activation.status is Status.STARTING:
             await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
@@ -228,13 +256,15 @@ class MigrationSource:
             self.on_step(name, "covered")
             if activation is not None:
                 await stand_still(
-                    activation, until, streams_until=streams_until, ends_streams=ends_streams
+                    activation, until, streams_until=streams_until, interrupts=interrupts
                 )
             self.on_step(name, "quiesced")
             checkpoint = await checkpoint_of(activation, how)
             self.on_step(name, "checkpointed")
             await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
             await self.carry(name, record.life, to, until)
+            self._check_steps(name, interrupts=interrupts)  # those of a run that a turn awaited
+            await self.runs.interrupt([name], f"its agent had to move to host {to!r}")
             self.on_step(name, "prepared")
             if activation is not None:
                 activation.give_away()

@@ -35,6 +35,7 @@ from quorate.hosts.agents.runs.rows import (
     stamped,
     step_key,
 )
+from quorate.hosts.agents.runs.step_gate import waiting_for
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.turn import current_turn
@@ -301,7 +302,8 @@ class Children:
             job.waits_until_ms = lambda: until_ms if self._will_wake(link.child) else None
         try:
             async with asyncio.timeout(timeout_s and (until_ms - self.journal.now_ms()) / 1000):
-                await self.wait_ended(link.child)
+                with waiting_for(link.child):
+                    await self.wait_ended(link.child)
         except TimeoutError:
             text = f"the child run {link.child!r} has not ended yet"
             raise RunStarted(text, run=link.child) from None

@@ -91,6 +91,7 @@ async def undo_steps(
                 )
                 work.undoing = job
                 kept = await work.do(job)
+                work.release(job)
         if kept is not None and kept.error is not None:
             failed[name] = kept.error[1]
     return with_failed_undos(failure, failed)

@@ -1,7 +1,8 @@
 """One run while this host works on it: execute the body, then end, suspend or continue the run.
 
 The body starts from its beginning on every host that gets the agent, and receives the recorded
-results from the journal. When the agent leaves, everything is cancelled and nothing is written.
+results from the journal. When the agent leaves, everything is cancelled; `step_gate.py` lets the
+running steps finish first.
 """
 
 from __future__ import annotations
@@ -374,6 +375,8 @@ class RunExecution:
     def _stop(self) -> None:
         if self._executor is not None:
             self._executor.stop()
+        if self._work.undoing is not None:
+            self._work.release(self._work.undoing)
         if self._body is not None:
             self._body.discard()
         if self._deadline is not None:

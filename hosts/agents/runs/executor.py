@@ -91,7 +91,10 @@ class LiveExecutor:
         if not self._is_preparing and (marks or expired_waits or self._was_suspended):
             self._is_preparing = True
             self._spawn(self._prepare(marks, expired_waits))
-        return not self._is_preparing
+        if self._is_preparing:
+            return False
+        # Timers are held back too, or a step that has to wait would use up its timeout.
+        return self._work.may_start(self.sequencer.wake) or self._journal.run.cancelled
 
     async def _prepare(self, marks: dict[str, bytes | None], expired_waits: list[Request]) -> None:
         journal = self._journal
@@ -186,7 +189,7 @@ class LiveExecutor:
         after any other outcome, a new task takes over and gives each further attempt its own.
         """
         work, task, context = self._work, asyncio.current_task(), copy_context()
-        if task is None or not work.is_plain(job):
+        if task is None or not (work.is_plain(job) and work.try_enter(job)):
             await self._do(job, request, partial(self._do_all, job))
             return
         try:
@@ -238,6 +241,7 @@ class LiveExecutor:
 
     def _on_step_ended(self, job: RunningStep, request: Request, row: StepRow | None) -> None:
         del self._jobs[job]
+        self._work.release(job)
         # Both refer to the job, which refers to the request: each step would leave a cycle.
         request.on_cancel = request.context = None
         if row is None:
@@ -408,6 +412,7 @@ class LiveExecutor:
         for job, task in list(self._jobs.items()):
             if task is not None and job.name not in writing:
                 job.abandoned = True
+                self._work.release(job)
                 task.cancel()
         given_up = {task for job, task in self._jobs.items() if job.abandoned}
         while left := [task for task in (*self.tasks(), *self._writes) if task not in given_up]:
@@ -420,5 +425,6 @@ class LiveExecutor:
         self._waits.stop()
         for job in self._jobs:
             job.wanted, job.abandoned = False, True
+            self._work.release(job)
         for task in self.tasks():
             task.cancel()

@@ -7,7 +7,7 @@ that time only if its row has not changed, so it cannot sleep through a message.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
@@ -38,6 +38,7 @@ from quorate.hosts.agents.runs.rows import (
     stamped,
     waking,
 )
+from quorate.hosts.agents.runs.step_gate import StepGate
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
 from quorate.hosts.model.turn import current_turn
@@ -59,6 +60,8 @@ IN_MEMORY_S: Final = 30.0
 UNLOADS_AT_ONCE: Final = 50
 """How many runs are considered for unloading before other work of the host gets its turn."""
 CALL_S: Final = 5.0
+RECORD_S: Final = 1.0
+"""How long an agent that leaves waits until the interruption of its steps is recorded."""
 LATER_MS: Final = 3_600_000
 AGAIN_S: Final = 1.0
 SUSPENDED_MAX_S: Final = 60.0
@@ -79,6 +82,7 @@ class LocalRuns(Deliveries):
     ) -> None:
         super().__init__(context, this_host)
         self._method_of = method_of
+        self.gate = StepGate(context.group)
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
         self._of: dict[Activation, dict[str, RunExecution]] = {}
@@ -223,6 +227,28 @@ class LocalRuns(Deliveries):
         if mine and not self._stopped:
             self.schedule.drop(activation.name)
             self._load_again([activation.name])
+
+    async def interrupt(self, agents: Collection[str], why: str) -> None:
+        """Stop the running steps of agents that leave, and say so in the log and the timelines."""
+        steps = [
+            (job, runner)
+            for name in agents
+            for job, runner in self.gate.running.get(name, {}).items()
+            if job.wanted and job.attempt_ms
+        ]
+        if not steps:
+            return
+        for activation in [activation for activation in self._of if activation.name in agents]:
+            self.on_gone(activation)
+        for job, runner in steps:
+            self._context.on_problem(
+                f"{runner.describe(job)} was interrupted and will start again, because {why}. "
+                "To give steps more time, raise drain_timeout_s, or the timeout of a drain or move"
+            )
+        records = (runner.keep_interruption(job, why) for job, runner in steps)
+        with suppress(TimeoutError):  # the timeline must not keep the agent here
+            async with asyncio.timeout(RECORD_S):
+                await asyncio.gather(*records, return_exceptions=True)
 
     def has(self, activation: Activation) -> bool:
         """Return whether the agent has runs in memory, which prevent its passivation."""

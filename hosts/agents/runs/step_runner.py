@@ -19,12 +19,12 @@ from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure
 from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
-from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
+from quorate.hosts.agents.runs.call_scopes import StepScope
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
 from quorate.hosts.agents.runs.result_metadata import note_of
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
-from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
+from quorate.hosts.agents.runs.steps import StepCall, current_run, current_step, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
 from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.call_user_code import Outcome, call_in_task, call_in_thread, call_on_loop
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.agents.runs.journal import Journal
+    from quorate.hosts.agents.runs.step_gate import StepGate
 
 T = TypeVar("T")
 AGAIN_S: Final = 0.1
@@ -91,9 +92,14 @@ class RunningStep:
         self.failed: list[list[Any]] | None = None
         """See `StepRow.failed`."""
 
+    @property
+    def attempt_number(self) -> int:
+        """The number of its present attempt. Unlike `failures`, it includes interrupted ones."""
+        return (self.failed[-1][0] if self.failed else self.failures) + 1
+
     def make_row(self, value: bytes, error: list[Any] | None) -> StepRow:
         """Build the numbered row of its result."""
-        row = self._make_row(value, error).timed(self.began_ms, self.failures + 1, self.failed)
+        row = self._make_row(value, error).timed(self.began_ms, self.attempt_number, self.failed)
         row = row._replace(note=self.note) if self.note else row
         return row._replace(last_ms=self.attempt_ms) if self.failed else row
 
@@ -120,12 +126,37 @@ class StepRunner:
         self.pieces = RunOutput(self._context.group.machine, journal)
         self.children = Children(activation, journal)
         self._watched = activation.host.crashes.watched
+        self._gate: StepGate = activation.host.services.runs.gate
         self.suspect = False
         """Whether a step that starts now may have been running when the last host crashed."""
         self.has_started = False
         """Whether a step was started while the agent had suspect work."""
         self.undoing: RunningStep | None = None
         """The undo that is being executed."""
+
+    def may_start(self, wake: Callable[[], object] | None = None) -> bool:
+        """Return whether the run may start work. If not, `wake` says when to ask again."""
+        return self._gate.admits(self._activation.name, self._journal.id, wake)
+
+    def try_enter(self, job: RunningStep) -> bool:
+        """Count a job as running until `release`, unless its agent is leaving this host."""
+        if job.call.is_internal:
+            return True
+        if not self.may_start():
+            return False
+        self._gate.enter(self._activation.name, job, self)
+        return True
+
+    async def _wait_at_gate(self, job: RunningStep) -> None:
+        self.release(job)
+        changed = asyncio.Event()
+        while not (job.call.is_internal or self.may_start(changed.set)):
+            await changed.wait()
+            changed.clear()
+
+    def release(self, job: RunningStep) -> None:
+        """Let the agent leave without this job, which has no attempt in progress."""
+        self._gate.leave(self._activation.name, job)
 
     def is_plain(self, job: RunningStep) -> bool:
         """Return whether the job can begin with `attempt`, because nothing has to precede that."""
@@ -177,6 +208,8 @@ class StepRunner:
                 if resume_at:
                     wait_s, resume_at = resume_at - self._now(), 0.0
                     await _stoppable(job, task.cancel, asyncio.sleep(wait_s))
+                while first is None and not self.try_enter(job):
+                    await _stoppable(job, task.cancel, self._wait_at_gate(job))
                 if job.guard is not None:
                     await _stoppable(job, task.cancel, job.guard.admit())
                     await _stoppable(job, task.cancel, job.guard.start())
@@ -201,8 +234,9 @@ class StepRunner:
                         resume_at = self._now() + after.wait_s
                         began_ms, job.attempt_ms = job.attempt_ms, 0
                         if after.failures > job.failures:
-                            job.failures = after.failures
-                            await self._keep_failure(job, error, began_ms, after.wait_s)
+                            number, job.failures = job.attempt_number, after.failures
+                            await self._keep_attempt(job, number, error, began_ms, after.wait_s)
+                        self.release(job)
                         if job.guard is not None:
                             job.guard.pause()
                         continue
@@ -213,14 +247,24 @@ class StepRunner:
             return await self.keep(job, job.make_row(value, failure))
         return None
 
-    async def _keep_failure(
-        self, job: RunningStep, error: BaseException, began_ms: int, wait_s: float
+    def describe(self, job: RunningStep) -> str:
+        """Name a step or an undo for a person."""
+        what = "the undo of step" if job.name.startswith(UNDO) else "step"
+        return f"{what} {job.name.removeprefix(UNDO)!r} of run {self._journal.id!r}"
+
+    async def keep_interruption(self, job: RunningStep, why: str) -> None:
+        """Record an interrupted attempt for the timeline. It does not count. Raises `Fenced`."""
+        error = Cancelled(f"the attempt was interrupted, because {why}")
+        await self._keep_attempt(job, job.attempt_number, error, job.attempt_ms, 0.0)
+
+    async def _keep_attempt(
+        self, job: RunningStep, number: int, error: BaseException, began_ms: int, wait_s: float
     ) -> None:
         """Record an attempt that will be retried. Raises `Fenced`."""
         kind, text, _, more = _failure_of(job, error)
         why = f"{more.get('type') or kind}: {text}"[:ATTEMPT_ERROR_CHARS_MAX]
         now_ms = self._journal.now_ms()
-        attempt = [job.failures, began_ms or now_ms, now_ms, why]
+        attempt = [number, began_ms or now_ms, now_ms, why]
         job.failed = [*(job.failed or ()), attempt][-KEPT_ATTEMPTS_MAX:]
         trace = shortened_trace(more.get("traceback", ""), STEP_TRACEBACK_CHARS_MAX)
         row = StepRow(0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed)
@@ -302,6 +346,8 @@ class StepRunner:
         """Execute a method of the agent itself, whose writes and result are one commit."""
         activation, name, carried = self._activation, job.name, tracing.capture()
         began = in_doubt = False
+        task = asyncio.current_task()
+        assert task is not None
 
         async def work(_: object) -> None:
             nonlocal began, in_doubt
@@ -310,7 +356,7 @@ class StepRunner:
                 return  # done by an earlier turn whose outcome was unknown
             in_doubt = False
             job.discard_row()
-            if not job.wanted:
+            if not job.wanted or not self.try_enter(job):
                 return
             began, job.stop = True, partial(activation.cancel, message, "the step was cancelled")
             try:
@@ -334,6 +380,8 @@ class StepRunner:
         while job.wanted or in_doubt:
             self._check_here()
             began = False
+            if not in_doubt:  # it counts as running only once its turn has begun
+                await _stoppable(job, task.cancel, self._wait_at_gate(job))
             ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
             message = activation.post(work, label=f"step {name}", done=partial(_tell, ended))
             if not in_doubt:

@@ -231,6 +231,8 @@ class _Timeline:
         """Describe a step or an undo that has no result."""
         row = self._rows.get(FAILED + name)
         count, due_ms = (0, 0) if row is None else codec.decode_value(row.value)
+        if row is not None and row.failed:  # interrupted attempts have numbers too
+            count = row.failed[-1][0]
         entry = {} if row is None else self._attempts(row) | {"traceback": row.traceback or None}
         began_ms = None if self._active is None else self._active.steps.get(name)
         if began_ms:

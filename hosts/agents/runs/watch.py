@@ -33,6 +33,7 @@ from quorate.hosts.agents.runs.rows import (
     read_step,
     waking,
 )
+from quorate.hosts.agents.runs.step_gate import waiting_for
 from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of
@@ -169,6 +170,7 @@ class _Follower:
         with (
             group.subscriptions.under("kv", f"{self._id}*", namespace) as rows,
             group.subscriptions.under("kv", self._id, RUNS) as ends,
+            waiting_for(self._id),
         ):
             ended = asyncio.ensure_future(ends.wait())
             ended.add_done_callback(lambda _: rows.wake())

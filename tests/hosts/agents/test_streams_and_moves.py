@@ -133,7 +133,7 @@ async def test_a_move_that_nobody_asked_for_ends_no_stream(harness: AgentCluster
     for host in harness.hosts[:2]:  # from elsewhere, and from where it is
         move = host.runtime.agents.parts.migration.move
         with pytest.raises(NotCommitted, match="an open stream"):
-            await move(writer.name, "c", timeout=2, ends_streams=False)
+            await move(writer.name, "c", timeout=2, interrupts=False)
     assert await reading == (expected_items("slow", 8), None)
 
 

@@ -1,0 +1,115 @@
+"""Lets the work of a host's agents finish in a graceful shutdown.
+
+The agents move to other hosts for as long as that is possible. Those that remain, as on a single
+host, finish their running steps and the messages that they have accepted. They then fail over when
+the lease ends, or continue when the host returns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from quorate.core.tasks import start_task
+from quorate.hosts.agents.migration.quiesce import HAND_OVER_S
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.components import AgentComponents
+    from quorate.hosts.model.context import AgentContext
+
+POLL_S: Final = 0.02
+
+
+@dataclass(eq=False, repr=False)
+class AgentShutdown:
+    """The graceful shutdown of one host's agents."""
+
+    context: AgentContext
+    _: KW_ONLY
+    parts: AgentComponents
+
+    def __post_init__(self) -> None:
+        self._now = self.context.group.clock.monotonic
+        self._gate = self.parts.local_runs.gate
+
+    async def run(self, timeout_s: float, handlers: asyncio.Task[None]) -> None:
+        """Move the agents or finish their work, and interrupt what outlasts the timeout.
+
+        Args:
+            timeout_s: How long running work may take.
+            handlers: Ends when the host's clients, jobs and topic handlers have finished.
+        """
+        if self._why_agents_stay():
+            await handlers  # they may wait for runs, which no other host would continue
+        until = self._now() + timeout_s
+        self._gate.is_closed = True
+        await self.move(timeout_s)
+        await handlers
+        await self._wait_while(lambda: bool(self._gate.running), until)
+        tells = self.parts.calls.guaranteed  # they wait in this host's memory
+        await self._wait_while(lambda: bool(tells.statistics()["unacknowledged"]), until)
+        await self._finish_mailboxes(until)
+        await self.parts.local_runs.interrupt(list(self._gate.running), "its host stopped")
+
+    async def move(self, timeout_s: float) -> None:
+        """Drain for as long as another host can take agents, and log any failure."""
+        if not self.parts.lease.lease or self._why_agents_stay():
+            return
+        self.parts.lease.is_leaving = True
+        drain = start_task(self.context.loop, self.parts.drain.run(self._now() + timeout_s))
+        why = ""
+        try:
+            while not drain.done() and not (why := self._why_agents_stay()):
+                if self._gate.is_hurried:
+                    why = "the shutdown was told not to wait"
+                    await asyncio.wait([drain], timeout=HAND_OVER_S)
+                    break
+                await asyncio.wait([drain], timeout=POLL_S)
+        finally:
+            drain.cancel()
+            (end,) = await asyncio.gather(drain, return_exceptions=True)
+        remaining = self.context.group.machine.agents_on_count(self.parts.lease.lease)
+        if remaining and not isinstance(end, int):
+            cause = why if isinstance(end, asyncio.CancelledError) else end
+            self.context.on_problem(f"not all agents could be moved: {cause}")
+
+    def stay(self) -> None:
+        """Take agents again after `move`."""
+        self.parts.lease.is_leaving = False
+        self.parts.lease.tell_soon()
+
+    def _why_agents_stay(self) -> str:
+        """Return why no agent can leave this host now, or an empty string."""
+        if self.context.cut_off():
+            return "this host cannot reach a majority"
+        if not self.parts.placement.candidates.anyone_else():
+            return "no other host that takes agents can be reached"
+        return ""
+
+    async def _finish_mailboxes(self, until: float) -> None:
+        """Deliver no more stored work, and wait for the messages that the agents have accepted."""
+        self.parts.reminders.stop()
+        self.parts.durable_messages.stop()
+        busy = dict.fromkeys(
+            activation
+            for activation in self.parts.activations.live.values()
+            if activation.alive and not (activation.idle or activation.anonymous)
+        )
+
+        def on_reached(activation: Activation, _: BaseException | None) -> None:
+            del busy[activation]
+
+        for activation in list(busy):
+            done = partial(on_reached, activation)
+            activation.post(lambda _: asyncio.sleep(0), label="shutdown", done=done)
+        await self._wait_while(lambda: bool(busy), until)
+
+    async def _wait_while(self, is_busy: Callable[[], bool], until: float) -> None:
+        while is_busy() and self._now() < until:
+            if self._gate.is_hurried or self.context.cut_off():  # nothing could be committed
+                return
+            await asyncio.sleep(POLL_S)

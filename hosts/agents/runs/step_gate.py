@@ -1,0 +1,140 @@
+"""Holds back new steps while their agent leaves this host, and tracks the steps that still run.
+
+A step runs from the start of an attempt until its result or its failure is committed. Steps that
+only record a child run or a job are not tracked, because the next host continues them without a
+repeat. A run that running work waits for is not held back, or that work could never finish.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+from quorate.hosts.agents.runs.rows import RUNS, read_run
+from quorate.hosts.agents.runs.steps import current_step
+from quorate.hosts.model.turn import current_turn
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
+
+Wake = Callable[[], object]
+
+
+class StepGate:
+    """Decides whether the runs of one host may start steps."""
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self.is_closed = False
+        """Whether the host is stopping, which holds back the steps of all its agents."""
+        self.is_hurried = False
+        """Whether the shutdown was told to wait no longer."""
+        self.running: dict[str, dict[RunningStep, StepRunner]] = {}
+        """The running steps, by agent."""
+        self._moving: Counter[str] = Counter()
+        self._awaited_by: dict[str, list[str]] = {}
+        """Run ID -> the agents whose steps or turns wait for that run."""
+        self._held: dict[str, dict[Wake, None]] = {}
+        """By agent, the callbacks of the work that is held back."""
+        self._finished: dict[str, asyncio.Event] = {}
+
+    # --- for runs ---------------------------------------------------------------------------------
+
+    def admits(self, agent: str, run_id: str, wake: Wake | None = None) -> bool:
+        """Return whether a run may start a step. If not, call `wake` when that may have changed."""
+        if not (self.is_closed or agent in self._moving) or self._is_awaited(agent, run_id):
+            return True
+        if wake is not None:
+            self._held.setdefault(agent, {})[wake] = None
+        return False
+
+    def _is_awaited(self, agent: str, run_id: str) -> bool:
+        """Return whether running work needs this run, or one of its ancestors, to continue here."""
+        seen = set[str]()
+        while self._awaited_by and run_id not in seen:
+            seen.add(run_id)
+            waiters = self._awaited_by.get(run_id, ())
+            # Other agents can wait until a moving agent has arrived on its next host.
+            if agent in waiters or (waiters and agent not in self._moving):
+                return True
+            record = self._group.machine.kv_get(run_id, RUNS)
+            if record is not None and (parent := read_run(record.value).parent):
+                run_id = parent[0]
+        return False
+
+    def enter(self, agent: str, step: RunningStep, runner: StepRunner) -> None:
+        """Record that a step is running."""
+        self.running.setdefault(agent, {})[step] = runner
+
+    def leave(self, agent: str, step: RunningStep) -> None:
+        """Record that a step is not running, whether or not it was."""
+        steps = self.running.get(agent)
+        if steps and steps.pop(step, None) and not steps:
+            del self.running[agent]
+            if agent in self._finished:
+                self._finished.pop(agent).set()
+
+    @contextmanager
+    def awaited(self, run_id: str, agent: str) -> Generator[None]:
+        """Record that a step or a turn of `agent` waits for a run."""
+        waiters = self._awaited_by.setdefault(run_id, [])
+        waiters.append(agent)
+        for name in list(self._held):
+            self._wake(name)
+        try:
+            yield
+        finally:
+            waiters.remove(agent)
+            if not waiters:
+                del self._awaited_by[run_id]
+
+    def _wake(self, agent: str) -> None:
+        for wake in self._held.pop(agent, ()):
+            wake()
+
+    # --- for moves and shutdowns ------------------------------------------------------------------
+
+    @contextmanager
+    def moving(self, agent: str) -> Generator[None]:
+        """Hold back the new steps of an agent within the block."""
+        self._moving[agent] += 1
+        try:
+            yield
+        finally:
+            self._moving[agent] -= 1
+            if not self._moving[agent]:
+                del self._moving[agent]
+                self._wake(agent)
+
+    async def wait_finished(self, agent: str, timeout_s: float) -> None:
+        """Wait until no step of an agent runs, until the timeout, or until `hurry`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while agent in self.running and not self.is_hurried:
+                    await self._finished.setdefault(agent, asyncio.Event()).wait()
+
+    def hurry(self) -> None:
+        """End all present and future waits for running steps."""
+        self.is_hurried = True
+        while self._finished:
+            self._finished.popitem()[1].set()
+
+
+@contextmanager
+def waiting_for(run_id: str) -> Generator[None]:
+    """Let a run pass the gate while the calling step or turn, if there is one, waits for it."""
+    step, turn = current_step.get(), current_turn.get()
+    activation: Any = None
+    if turn is not None:
+        activation = turn.activation
+    elif step is not None and not step[1].call.is_internal:
+        activation = step[0].activation
+    if activation is None:
+        yield
+        return
+    with activation.host.services.runs.gate.awaited(run_id, activation.name):
+        yield

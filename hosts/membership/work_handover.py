@@ -1,0 +1,82 @@
+"""Lets a host finish its running work and move its agents before it is removed.
+
+work.hand_over [seconds for the work, seconds until the removal is abandoned] -> None
+work.stay [] -> None
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+
+from quorate.core.clock import NO_TIMER
+from quorate.core.errors import QuorateError
+from quorate.core.group.rpc import Reply, answer
+from quorate.core.group.task_set import TaskSet
+from quorate.hosts.agents.migration.quiesce import STREAMS_SHARE
+from quorate.hosts.runtime.runtime import Runtime
+
+HAND_OVER: Final = "work.hand_over"
+STAY: Final = "work.stay"
+STAY_TIMEOUT_S: Final = 5.0
+
+
+class WorkHandOver:
+    """Hands over this host's work, and asks other hosts to hand over theirs."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._tasks = TaskSet(runtime.group.own_loop, "hand over work")
+        self._stay = NO_TIMER
+        self.is_final = False
+        """Whether the host is stopping or has left, so that it must not take work again."""
+        runtime.group.requests.handle(HAND_OVER, self._on_request)
+        runtime.group.requests.handle(STAY, lambda _, __, reply: reply(self.stay()))
+
+    async def run(self, timeout_s: float) -> None:
+        """Take no more work, let the handlers finish, and move the agents within the timeout."""
+        runtime = self._runtime
+        runtime.reporter.expects_removal = True
+        await asyncio.gather(runtime.drain_handlers(), runtime.agents.shutdown.move(timeout_s))
+
+    def stay(self) -> None:
+        """Take work again, because the removal was abandoned."""
+        runtime = self._runtime
+        self._stay.cancel()
+        if runtime.reporter.expects_removal and not (self.is_final or runtime.group.is_removed()):
+            runtime.reporter.expects_removal = False
+            runtime.queues.workers.resume()
+            runtime.topics.resume()
+            runtime.agents.shutdown.stay()
+
+    async def before_removing(self, host_id: str, work_s: float, removal_s: float) -> None:
+        """Ask a host to hand over its work. A host that is down or too old is skipped."""
+        # `Host.leave` has handed over its work already.
+        if host_id != self._runtime.host_id or not self._runtime.reporter.expects_removal:
+            await self._ask(host_id, HAND_OVER, [work_s, removal_s], work_s)
+
+    def after_failed_removal(self, host_id: str) -> None:
+        """Tell a host to take work again. Without this notice it does so at the timeout."""
+        self._tasks.spawn(self._ask(host_id, STAY, [], STAY_TIMEOUT_S))
+
+    async def _ask(self, host_id: str, method: str, args: list[float], timeout_s: float) -> None:
+        runtime = self._runtime
+        if host_id == runtime.host_id or runtime.relay.is_up(host_id):
+            with suppress(QuorateError):
+                await runtime.group.requests.ask(host_id, method, args, timeout_s)
+
+    def _on_request(self, peer: str, args: list[Any], reply: Reply) -> None:
+        work_s, removal_s = map(float, args)
+        self._stay.cancel()
+        self._stay = self._runtime.loop.call_later(removal_s, self.stay)
+        self._tasks.spawn(answer(self._run_within(work_s), reply))
+
+    async def _run_within(self, timeout_s: float) -> None:
+        # Handlers must be handed back while this host is a member, whatever their grace period.
+        runtime = self._runtime
+        timer = runtime.loop.call_later(STREAMS_SHARE * timeout_s, runtime.interrupt_handlers)
+        try:
+            await self.run(timeout_s)
+        finally:
+            timer.cancel()
