@@ -43,11 +43,12 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     Args:
         subjects: Return only the bugs that these subjects must detect. Defaults to all subjects.
     """
-    from quorate.chaos.mutants import disasters, liveness, overload, simulator_patches
+    from quorate.chaos.mutants import disasters, liveness, overload, routine, simulator_patches
 
+    simulated = (simulator_patches, disasters, liveness, overload, routine)
     return [
         mutant
-        for module in (*_MODULES, programs, simulator_patches, disasters, liveness, overload)
+        for module in (*_MODULES, programs, *simulated)
         for mutant in module.MUTANTS
         if mutant.subject and (not subjects or mutant.subject in subjects)
     ]

@@ -21,6 +21,7 @@ from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject
 from quorate.chaos.virtual.overload.subject import OverloadSubject
+from quorate.chaos.virtual.routine.subject import RoutineSubject
 from quorate.chaos.virtual.stores.partitions import PartitionsSubject
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
@@ -45,6 +46,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     DisastersSubject.name: DisastersSubject,
     LivenessSubject.name: LivenessSubject,
     OverloadSubject.name: OverloadSubject,
+    RoutineSubject.name: RoutineSubject,
 }
 """All subjects, by name."""
 MUTANTS = {mutant.name: mutant for mutant in virtual_mutants()}

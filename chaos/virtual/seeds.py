@@ -27,6 +27,7 @@ from quorate.chaos.virtual.liveness import configuration as liveness
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options
 from quorate.chaos.virtual.overload import configuration as overload
+from quorate.chaos.virtual.routine import subject as routine
 from quorate.chaos.virtual.run import Report, Run
 from quorate.chaos.virtual.stores import partitions
 
@@ -73,6 +74,8 @@ class BatchOptions:
         elif subject == overload.OVERLOAD:
             del more["seconds"]  # the seed draws the length of the burst
             options = overload.draw_options(seed, hosts=self.hosts, **more)
+        elif subject == routine.ROUTINE:
+            options = routine.draw_options(seed, hosts=self.hosts)
         else:
             kinds = subject_of(subject).kinds
             if self.hosts is not None:

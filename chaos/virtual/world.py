@@ -53,6 +53,8 @@ class World:
         self.queue = queue or EventQueue()
         self.transcript = Transcript(lambda: self.queue.now, echo)
         self.findings: list[str] = []
+        self.warnings: list[str] = []
+        """What the hosts have logged as warnings or errors."""
         self.coverage: Counter[str] = Counter()
         self.network = MeshNetwork(
             self.queue,
@@ -154,7 +156,7 @@ class World:
             return FOLDERS_IN_TRACEBACK.sub("", trace_of(error))
 
         log = logging.getLogger("quorate")
-        handler = _Written(self.transcript)
+        handler = _Written(self)
         before = log.propagate, log.level, log.handlers[:]
         log.propagate, log.handlers = False, [handler]
         log.setLevel(logging.WARNING)
@@ -168,9 +170,10 @@ class World:
 
 
 class _Written(logging.Handler):
-    def __init__(self, transcript: Transcript) -> None:
+    def __init__(self, world: World) -> None:
         super().__init__()
-        self._transcript = transcript
+        self._world = world
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._transcript.note("log:", record.getMessage())
+        self._world.transcript.note("log:", record.getMessage())
+        self._world.warnings.append(record.getMessage())

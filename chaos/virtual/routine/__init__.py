@@ -1,0 +1,1 @@
+"""The subject `routine`: deploys and other planned operations on a healthy cluster."""

@@ -1,0 +1,131 @@
+"""A simulated operator, who performs routine operations one at a time as the guides describe.
+
+A procedure is a generator that yields while it waits, because it acts on several machines and each
+has its own event loop.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable, Callable, Generator, Mapping
+from typing import TypeVar
+
+import quorate
+from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.nemesis import Nemesis
+from quorate.chaos.virtual.routine.workload import AGENTS, Application
+
+T = TypeVar("T")
+Procedure = Generator[None, None, None]
+OPERATIONS = ("restart", "drain", "move", "replace", "transfer", "upgrade", "compact", "rebalance")
+ON_ONE_HOST = ("restart", "upgrade", "compact")
+HEALTHY_S = 10.0
+REBALANCE_S = 16.0
+"""Long enough for the leader to level the hosts."""
+
+
+class RoutineOperator:
+    """Has one procedure for each of the `OPERATIONS`. Any error of a call is a violation."""
+
+    def __init__(self, nemesis: Nemesis, applications: Mapping[str, Application]) -> None:
+        self._nemesis, self._world, self._applications = nemesis, nemesis.world, applications
+
+    def perform(self, operation: str, rng: random.Random) -> Procedure:
+        """Perform an operation on a random host, and wait until the cluster is healthy."""
+        machine = rng.choice(list(self._world.machines.values()))
+        self._nemesis.note(operation, machine.id)
+        yield from getattr(self, f"_{operation}")(machine, rng)
+        until = self._world.now + HEALTHY_S
+        while not (health := (yield from self._call(machine, lambda host: host.health()))):
+            if self._world.now > until:
+                self._world.find(f"{HEALTHY_S:g} s after {operation!r}: {health.text}")
+
+    def _call(
+        self, machine: Machine, call: Callable[[quorate.Host], Awaitable[T]]
+    ) -> Generator[None, None, T]:
+        results: list[T] = []
+
+        async def make() -> None:
+            assert machine.host is not None
+            results.append(await call(machine.host))
+
+        machine.spawn(make())
+        while not results:
+            yield
+        return results[0]
+
+    def _wait(self, seconds: float) -> Procedure:
+        until = self._world.now + seconds
+        while self._world.now < until:
+            yield
+
+    def _other(self, machine: Machine, rng: random.Random) -> Machine:
+        return rng.choice([other for other in self._world.running() if other is not machine])
+
+    def _stop_calls(self, machine: Machine) -> Procedure:
+        self._applications[machine.id].is_serving = False
+        while self._applications[machine.id].open_calls:
+            yield
+
+    def _stop(self, machine: Machine, rng: random.Random) -> Procedure:
+        self._nemesis.out.add(machine.id)  # or the end of the schedule would restart it
+        yield from self._call(machine, lambda host: host.stop())
+        self._nemesis.kill(machine)
+        yield from self._wait(rng.uniform(0.0, 4.0))
+        self._nemesis.out.discard(machine.id)
+
+    def _wait_serving(self, machine: Machine) -> Procedure:
+        while not self._applications[machine.id].is_serving:
+            yield
+
+    def _restart(self, machine: Machine, rng: random.Random) -> Procedure:
+        is_alone = len(self._world.machines) == 1
+        while not is_alone and not (yield from self._call(machine, lambda host: host.ok_to_stop())):
+            yield
+        yield from self._stop_calls(machine)
+        yield from self._stop(machine, rng)
+        self._nemesis.start(machine)
+        yield from self._wait_serving(machine)
+
+    def _drain(self, machine: Machine, rng: random.Random) -> Procedure:
+        asked = rng.choice(self._world.running())
+        yield from self._call(asked, lambda host: host.agents.drain(machine.id))
+        yield from self._call(asked, lambda host: host.agents.undrain(machine.id))
+
+    def _move(self, machine: Machine, rng: random.Random) -> Procedure:
+        asked, name = rng.choice(self._world.running()), f"shop-{rng.randrange(AGENTS)}"
+        yield from self._call(asked, lambda host: host.agents.move(name, machine.id))
+
+    def _replace(self, machine: Machine, rng: random.Random) -> Procedure:
+        """Remove a member, or have it leave, and add it again with an empty disk."""
+        asked = self._other(machine, rng)
+        assert asked.host is not None
+        role = "voter" if machine.id in asked.host.configuration.voters else "learner"
+        yield from self._stop_calls(machine)
+        if rng.random() < 0.5:
+            yield from self._call(machine, lambda host: host.leave())
+        else:
+            yield from self._call(asked, lambda host: host.members.remove(machine.id))
+        yield from self._stop(machine, rng)
+        self._nemesis.wipe(machine)
+        machine.settings |= {"join": True, "peers": {}}
+        self._nemesis.start(machine)
+        address = f"{machine.id}:1"
+        yield from self._call(asked, lambda host: host.members.add(machine.id, address, role=role))
+        yield from self._wait_serving(machine)
+
+    def _transfer(self, machine: Machine, rng: random.Random) -> Procedure:
+        yield from self._call(machine, lambda host: host.transfer_leadership())
+
+    def _upgrade(self, machine: Machine, rng: random.Random) -> Procedure:
+        yield from self._call(machine, lambda host: host.finalize_upgrade())
+
+    def _compact(self, machine: Machine, rng: random.Random) -> Procedure:
+        async def compact(host: quorate.Host) -> None:
+            host.runtime.raft.compact()
+
+        yield from self._call(machine, compact)
+
+    def _rebalance(self, machine: Machine, rng: random.Random) -> Procedure:
+        yield from self._drain(machine, rng)
+        yield from self._wait(REBALANCE_S)

@@ -1,0 +1,67 @@
+"""The subject `routine`: seeded runs, its injected bug, and what its checker notices."""
+
+import logging
+import os
+from dataclasses import replace
+
+import pytest
+
+from quorate.chaos.virtual.nemesis import FaultSpec
+from quorate.chaos.virtual.routine.operations import OPERATIONS
+from quorate.chaos.virtual.routine.subject import draw_options
+from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.core.errors import Timeout
+from quorate.core.group.kv import KV
+from quorate.hosts.queues.handler_runner import Worker
+from quorate.hosts.runtime.runtime import Runtime
+
+BATCH = BatchOptions(("routine",))
+SEEDS = range(30 if os.environ.get("QUORATE_SOAK") else 1)
+
+
+def short_run(*operations, hosts=3):
+    faults = tuple(FaultSpec(8.0, operation, 1) for operation in operations)
+    return replace(draw_options(1, hosts=hosts), faults=faults, seconds=16.0)
+
+
+@pytest.mark.parametrize("hosts", [1, 3, 5])
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_seed_holds(seed, hosts):
+    report = BATCH.run(draw_options(seed, hosts=hosts))
+    assert report.verdict == "held", report.findings
+    assert report.counts["operations"] >= 3
+
+
+def test_the_seeds_draw_every_operation_and_learners():
+    drawn = [BATCH.options(seed) for seed in range(30)]
+    assert {fault.kind for options in drawn for fault in options.faults} == set(OPERATIONS)
+    assert {(options.hosts, options.learners) for options in drawn} == {
+        *((1, 0), (3, 0), (5, 0), (5, 2))
+    }
+
+
+def test_a_drain_that_cancels_steps_is_found():
+    batch = replace(BATCH, plant="drain-cancels-steps")
+    assert "was cancelled" in batch.run(batch.options(0)).findings[0]
+
+
+def test_a_job_without_a_grace_period_is_found(monkeypatch):
+    monkeypatch.setattr(Worker, "grace_s", 0.0)
+    finding = BATCH.run(draw_options(0, hosts=1)).findings[0]
+    assert finding.startswith("job") and "was cancelled" in finding
+
+
+def test_a_warning_is_found(monkeypatch):
+    async def warn(*_):
+        logging.getLogger("quorate").warning("it is about to stop")
+
+    monkeypatch.setattr(Runtime, "announce_stop", warn)
+    assert "logged a warning: it is about to stop" in BATCH.run(short_run("restart")).findings[0]
+
+
+def test_a_failed_call_is_found(monkeypatch):
+    async def fail(*_, **__):
+        raise Timeout("too slow")
+
+    monkeypatch.setattr(KV, "put", fail)
+    assert "failed: Timeout: too slow" in BATCH.run(short_run(hosts=1)).findings[0]
