@@ -186,6 +186,14 @@ def thread_exists(thread_id: int) -> bool:
     return os.path.exists(f"/proc/self/task/{thread_id}")
 
 
+def is_suspended(process_id: int) -> bool:
+    """Return whether a signal or a debugger has stopped a process. Only Linux reports that."""
+    with suppress(OSError):
+        fields = Path(f"/proc/{process_id}/stat").read_bytes().rpartition(b") ")[2]
+        return fields.startswith((b"T", b"t"))
+    return False
+
+
 def after_fork(callback: Callable[[], object]) -> None:
     """Call `callback` in the child after every fork. Windows has no fork."""
     if sys.platform != "win32":

@@ -60,6 +60,13 @@ class ServerTls:
 Auth = NoAuth | SharedSecret | MutualTls
 
 
+def auth_from(secret: str | None, tls_files: tuple[str, str, str] | None) -> Auth:
+    """Return the method for a secret and the paths of the certificate, its key and the CA."""
+    if tls_files is not None:
+        return MutualTls(*tls_files)
+    return NoAuth() if secret is None else SharedSecret(secret.encode())
+
+
 def prove(auth: Auth, transcript: bytes) -> bytes:
     """Return the HMAC of the handshake transcript, or b"" without a shared secret."""
     if isinstance(auth, SharedSecret):

@@ -158,7 +158,7 @@ class Health(NamedTuple):
 
     Attributes:
         ok: Whether there is no problem.
-        text: A summary in one sentence.
+        text: A summary in one sentence, followed by recent evictions of agents and their causes.
         problems: The problems, the most severe first.
     """
 
@@ -290,7 +290,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
     return {
         "ok": not as_json,
         "level": as_json[0]["level"] if as_json else "ok",
-        "text": _sentence(_summary(found, problems)),
+        "text": " ".join(map(_sentence, (_summary(found, problems), *_evictions(found)))),
         "problems": as_json,
         "host": found.host,
         "hosts": hosts,
@@ -309,6 +309,14 @@ def _summary(found: Findings, problems: Sequence[DetectedProblem]) -> str:
         return problems[0].what
     more = f" (and {_count(len(problems) - 1, 'more problem')})" if problems[1:] else ""
     return f"the cluster works, but {problems[0].what}{more}"
+
+
+def _evictions(found: Findings) -> Iterator[str]:
+    """Describe the recent evictions. They are over, so they are not problems."""
+    for host, report in sorted(found.reports.items()):
+        if eviction := report.get("eviction"):
+            age = _span(eviction["age_s"])
+            yield f"the agents of host {host} were evicted {age} ago, because {eviction['cause']}"
 
 
 # --- problems that stop strong calls --------------------------------------------------------------

@@ -26,6 +26,7 @@ from quorate.hosts.runtime.runtime import Runtime
 
 PERSISTENT_ERRORS_MAX: Final = 20
 """A report lists the oldest ones, and counts all."""
+EVICTION_SHOWN_S: Final = 600.0
 
 
 def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
@@ -51,9 +52,17 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "store_peers": peers,
         "store_owners": _store_owners(runtime),
         "waits_for_copies": runtime.bootstrap.waits_for_copies(),
+        "eviction": _eviction(runtime),
         "lasting_errors": error_log[:PERSISTENT_ERRORS_MAX],
         "lasting_errors_count": len(error_log),
     }
+
+
+def _eviction(runtime: Runtime) -> dict[str, Any] | None:
+    """Return the age and the cause of this host's last loss of its agents, if that was recent."""
+    at, cause = runtime.agents.parts.lease.last_eviction
+    age_s = runtime.clock.monotonic() - at
+    return {"age_s": age_s, "cause": cause} if age_s < EVICTION_SHOWN_S else None
 
 
 def _store_owners(runtime: Runtime) -> list[str]:

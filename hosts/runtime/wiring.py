@@ -10,7 +10,7 @@ from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.rpc import lane_of
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.leader import heartbeat_of
-from quorate.core.wire.auth import Auth, MutualTls, NoAuth, ServerTls, SharedSecret
+from quorate.core.wire.auth import Auth, ServerTls, auth_from
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.relay import Relay
@@ -95,12 +95,13 @@ class RequestSender:
 
 def auth_of(settings: Settings) -> Auth:
     """Return the authentication method for connections between hosts."""
-    if settings.tls is not None:
-        tls = settings.tls
-        return MutualTls(cert=tls.certificate, key=tls.key, ca=tls.authority)
-    if settings.secret is not None:
-        return SharedSecret(settings.secret.encode())
-    return NoAuth()
+    return auth_from(settings.secret, tls_files_of(settings))
+
+
+def tls_files_of(settings: Settings) -> tuple[str, str, str] | None:
+    """Return the paths of the certificate, its key and the CA, or None without TLS."""
+    tls = settings.tls
+    return None if tls is None else (str(tls.certificate), str(tls.key), str(tls.authority))
 
 
 def admin_tls_of(settings: Settings) -> ServerTls | None:

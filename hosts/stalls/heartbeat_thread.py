@@ -21,10 +21,15 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from quorate.core.clock import SystemClock
+from quorate.core.wire import heartbeat_threads
+from quorate.core.wire.auth import auth_from
 from quorate.core.wire.limits import Lane
+from quorate.core.wire.mesh import Mesh
 from quorate.core.wire.mesh_interface import Links
+from quorate.core.wire.peer_metadata import PeerMetadata
 
 BEGIN_S: Final = 0.2
 """Heartbeats start when the loop has been stalled for this long."""
@@ -37,26 +42,38 @@ REST_S: Final = 10.0
 log = logging.getLogger("quorate")
 
 
+class Heartbeat(NamedTuple):
+    """What a stalled host sends, to whom and how. All fields are plain values."""
+
+    message: dict[str, Any] | None
+    """None if no heartbeat is needed."""
+    listeners: Mapping[str, str]
+    """The addresses of the hosts that understand these heartbeats."""
+    host_id: str
+    cluster: str
+    about: PeerMetadata
+    dial: Mapping[str, str]
+    secret: str | None
+    tls_files: tuple[str, str, str] | None
+
+
 class HeartbeatThread:
-    """The heartbeat thread of one host. It calls all three functions from its own thread.
+    """The heartbeat thread of one host. It calls both functions from its own thread.
 
     Args:
-        open_links: Creates the thread's own mesh, without peers.
-        listeners: Returns the addresses of the hosts that understand these heartbeats.
-        message: Returns the heartbeat to send, or None if none is needed.
+        heartbeat: Returns the current heartbeat.
         standstill_max_s: The longest stall that the thread covers.
+        is_relieved: Returns whether another process sends the heartbeats. A peer keeps only one
+            heartbeat connection for each host, so the two would disconnect each other.
     """
 
     def __init__(
         self,
-        open_links: Callable[[], Links],
-        listeners: Callable[[], Mapping[str, str]],
-        message: Callable[[], dict[str, Any] | None],
+        heartbeat: Callable[[], Heartbeat],
         standstill_max_s: float,
+        is_relieved: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._open_links = open_links
-        self._listeners = listeners
-        self._message = message
+        self._heartbeat, self._is_relieved = heartbeat, is_relieved
         self._max_s = standstill_max_s
         self._thread: threading.Thread | None = None
         self._updated_at = float("-inf")
@@ -66,7 +83,7 @@ class HeartbeatThread:
     def on_standing(self, stood_s: float) -> None:
         """Record that the loop has been stalled for `stood_s`. Called in the watchdog's thread."""
         self._updated_at, self._stood_s = time.monotonic(), stood_s
-        if self._closed or not BEGIN_S <= stood_s <= self._max_s:
+        if self._closed or not BEGIN_S <= stood_s <= self._max_s or self._is_relieved():
             return
         if self._thread is None or not self._thread.is_alive():
             self._thread = threading.Thread(target=self._run, name="quorate heartbeat", daemon=True)
@@ -88,10 +105,12 @@ class HeartbeatThread:
             log.warning("cannot send heartbeats while the event loop is stalled: %s", error)
 
     async def _speak(self) -> None:
-        links = self._open_links()
+        links = _open_links(self._heartbeat())
         await links.start()
         try:
-            while not self._closed and time.monotonic() - self._updated_at < REST_S:
+            while not (self._closed or self._is_relieved()):
+                if time.monotonic() - self._updated_at >= REST_S:
+                    return
                 heard = self._stands() and self._tell(links)
                 await asyncio.sleep(BEAT_S if heard or not self._stands() else BEAT_S / 5)
         finally:
@@ -103,8 +122,23 @@ class HeartbeatThread:
 
     def _tell(self, links: Links) -> bool:
         """Send one heartbeat, and return whether it was sent to every listener."""
-        message, heard = self._message(), True
-        for peer, address in self._listeners().items() if message is not None else ():
+        (message, listeners, *_), heard = self._heartbeat(), True
+        for peer, address in listeners.items() if message is not None else ():
             links.add_peer(peer, address)
             heard &= message is not None and links.send(peer, message, Lane.URGENT)
         return heard
+
+
+def _open_links(heartbeat: Heartbeat) -> Links:
+    """Create the thread's own mesh, without peers."""
+    return Mesh(
+        host_id=heartbeat.host_id,
+        cluster_id=heartbeat.cluster,
+        listen=None,
+        peers={},
+        on_message=lambda peer, message: None,
+        about=lambda: {**heartbeat.about, heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
+        clock=SystemClock(),
+        auth=auth_from(heartbeat.secret, heartbeat.tls_files),
+        dial_overrides=heartbeat.dial,
+    )

@@ -1,8 +1,8 @@
 """Handles event loop stalls, both on this host and on its peers.
 
-It connects the watchdog to the heartbeat thread (`heartbeat_thread.py`), and extends timeouts when
-a peer's heartbeat thread reports a stall. In virtual time there is no heartbeat thread. The message
-is:
+It runs the heartbeat thread (`heartbeat_thread.py`), in a child process if possible
+(`heartbeat_process.py`), and extends timeouts when a peer's heartbeat thread reports a stall. In
+virtual time there is no heartbeat thread. The message is:
 
     {"type": "stands", "term": the term in which the host leads, or 0,
      "lease": the lease under which it runs agents, or 0}
@@ -12,21 +12,25 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any, Final, Protocol
+from weakref import WeakValueDictionary
 
-from quorate.core.clock import Clock, SystemClock
+from quorate.core.clock import NO_TIMER, Clock, SystemClock
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.wire import heartbeat_threads
-from quorate.core.wire.mesh import Mesh
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.agents.health.watchdog import Watchdog
-from quorate.hosts.runtime.wiring import auth_of
+from quorate.hosts.runtime.wiring import tls_files_of
 from quorate.hosts.settings.config import Settings
-from quorate.hosts.stalls.heartbeat_thread import HeartbeatThread
+from quorate.hosts.stalls.heartbeat_process import PULSE_S, HeartbeatProcess
+from quorate.hosts.stalls.heartbeat_thread import Heartbeat, HeartbeatThread
 
 STANDS: Final = "stands"
+
+_local: WeakValueDictionary[object, StallMonitor] = WeakValueDictionary()
+"""The monitors of the hosts in this process, by the ID of their data folder."""
 
 
 class MonitoredHost(Protocol):
@@ -52,6 +56,8 @@ class StallMonitor:
     def __init__(self, host: MonitoredHost) -> None:
         self._host = host
         self._heartbeat_thread: HeartbeatThread | None = None
+        self._heartbeat_process = HeartbeatProcess()
+        self._pulse_timer = NO_TIMER
         self._watchdog: Watchdog | None = None
 
     def start(self) -> None:
@@ -60,33 +66,49 @@ class StallMonitor:
         limit_s = host.settings.standstill_max_s
         if isinstance(host.clock, SystemClock) and limit_s:
             self._heartbeat_thread = HeartbeatThread(
-                self._open_links, self._listeners, self._message, limit_s
+                self._heartbeat, limit_s, self._heartbeat_process.is_ready
             )
             self._watchdog = Watchdog.of(host.loop, host.clock.monotonic)
             self._watchdog.while_standing[self._heartbeat_thread.on_standing] = None
+            _local[host.tell()["folder"]] = self
+            self._pulse()
 
     def stop(self) -> None:
-        """Stop the heartbeat thread. Safe to call twice."""
+        """Stop the heartbeat thread and process. Safe to call twice."""
+        self._pulse_timer.cancel()
+        self._heartbeat_process.close()
         heartbeat_thread, self._heartbeat_thread = self._heartbeat_thread, None
         if heartbeat_thread is not None and self._watchdog is not None:
             self._watchdog.while_standing.pop(heartbeat_thread.on_standing, None)
             heartbeat_thread.close()
 
-    # --- called from the heartbeat thread during a stall ------------------------------------------
+    def _pulse(self) -> None:
+        """Tell the heartbeat process that the loop runs, and start that process once it is needed.
 
-    def _open_links(self) -> Links:
+        It is needed if this host can run agents, and a peer would not stall along with it.
+        """
+        host, process = self._host, self._heartbeat_process
+        self._pulse_timer = host.loop.call_later(PULSE_S, self._pulse)
+        if not process.is_started and host.agents.parts.classes.all():
+            connected = filter(host.mesh.is_up, self._listeners())
+            if any(host.mesh.about(peer).get("folder") not in _local for peer in connected):
+                process.start(host.settings.standstill_max_s)
+        if process.is_started:
+            process.pulse(self._heartbeat())
+
+    # --- also called from the heartbeat thread during a stall -------------------------------------
+
+    def _heartbeat(self) -> Heartbeat:
         host, settings = self._host, self._host.settings
-        about = {**host.tell(), heartbeat_threads.KEY: heartbeat_threads.IS_ONE}
-        return Mesh(
-            host_id=host.host_id,
-            cluster_id=settings.cluster,
-            listen=None,
-            peers={},
-            on_message=lambda peer, message: None,
-            about=lambda: about,
-            clock=host.clock,
-            auth=auth_of(settings),
-            dial_overrides=settings.dial,
+        return Heartbeat(
+            self._message(),
+            self._listeners(),
+            host.host_id,
+            settings.cluster,
+            host.tell(),
+            dict(settings.dial),
+            settings.secret,
+            tls_files_of(settings),
         )
 
     def _listeners(self) -> dict[str, str]:

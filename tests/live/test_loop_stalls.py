@@ -1,26 +1,40 @@
-"""A method blocks a real host's event loop for longer than its lease. The heartbeat thread keeps
-the host's agents in place, with their in-memory state.
+"""A method blocks a real host's event loop for longer than its lease, with or without the GIL.
+
+Heartbeats keep the host's agents in place, but never cover a dead, suspended or partitioned host.
 """
 
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import json
+import os
+import signal
 import sys
 import time
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
 
 import quorate
+from quorate.chaos.live.cluster.links import Condition, ProxyLinks
+from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.environment import child_environment
-from quorate.core.wire.port_allocator import free_addresses
+from quorate.core.wire.port_allocator import free_addresses, free_ports
+from quorate.core.wire.tls import dev_certificates
+from quorate.hosts.stalls.heartbeat_process import HeartbeatProcess
+from tests.chaos_server import toxiproxy_binary
 
-pytestmark = pytest.mark.processes
+__all__ = ["toxiproxy_binary"]
 
-STANDS_S = 2.5
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
+
+STALL_S = 4
 """A host that is silent for 1.5 s loses its agents."""
 MAX_WAIT_S = 120.0
+STANDSTILL_MAX_S = 2 * MAX_WAIT_S
+"""Heartbeats that cover the wrong fault therefore outlast the test."""
 SECRET = "a-shared-secret-for-tests"
 
 
@@ -30,53 +44,138 @@ class Sleeper(quorate.Agent):
     def __init__(self) -> None:
         self.slept = 0
 
-    async def sleep(self, seconds: float) -> list[object]:
-        time.sleep(seconds)  # noqa: ASYNC251 - it blocks: that is the story
+    async def sleep(self, seconds: int, holds_gil: bool = False) -> list[object]:
+        (ctypes.PyDLL(None).sleep if holds_gil else time.sleep)(seconds)
         self.slept += 1
         return [self.slept, self.host_id, self.epoch]
 
+    async def heartbeat_process(self) -> int | None:
+        process = quorate.host_of(self).runtime.stall_monitor._heartbeat_process
+        return process._child.pid if process.is_ready() else None
 
-def host(host_id: str, folder: Path, peers: dict[str, str]) -> quorate.Host:
+
+def host(host_id, folder, peers, dial, tls):
     return quorate.Host(
-        host_id, data=folder / host_id, peers=peers, listen=peers[host_id], secret=SECRET
+        host_id,
+        data=Path(folder) / host_id,
+        peers=peers,
+        listen=peers[host_id],
+        dial=dial.get(host_id, {}),
+        **({"tls": quorate.TlsFiles(*tls[host_id])} if tls else {"secret": SECRET}),
+        standstill_max_s=STANDSTILL_MAX_S,
+        timeout_s=MAX_WAIT_S,
     )
 
 
-async def blocked(folder: Path, peers: dict[str, str]) -> None:
-    b, c = host("b", folder, peers), host("c", folder, peers)
-    await asyncio.gather(b.start(), c.start())
+async def until(is_true):
+    while not await is_true():  # noqa: ASYNC110 - another process
+        await asyncio.sleep(0.05)
+
+
+@asynccontextmanager
+async def sleeper_in_a_process(
+    folder, leader="b", peers=None, dial=None, *, has_child=True, tls=None
+):
+    """Yield host b, the process of host a, and an agent there. Hosts b and c run here."""
+    peers, dial = peers or dict(zip("abc", free_addresses(3), strict=True)), dial or {}
+    words = [sys.executable, __file__, json.dumps([str(folder), peers, dial, tls, has_child])]
+    process = await asyncio.create_subprocess_exec(*words, env=child_environment())
+    b, c = host("b", folder, peers, dial, tls), host("c", folder, peers, dial, tls)
     try:
-        for one in (b, c):
-            one.agents.register(Sleeper)
-        while "a" not in b.agents.classes().get("live.Sleeper", {}):  # noqa: ASYNC110 - a process
-            await asyncio.sleep(0.05)
-        sleeper = await b.agents.start(Sleeper, "s", hints={"host": "a"}, timeout=MAX_WAIT_S)
-        sleeper = sleeper.options(timeout=MAX_WAIT_S)
-        first = await sleeper.sleep(0.0)
-        assert first[1] == "a"
-        assert await sleeper.sleep(STANDS_S) == [2, *first[1:]]
-        assert await sleeper.sleep(0.0) == [3, *first[1:]]
+        async with asyncio.timeout(MAX_WAIT_S):
+            for local in (b, c):
+                await local.start()
+                local.agents.register(Sleeper)
+            while "a" not in b.agents.classes().get(Sleeper.kind, {}):  # noqa: ASYNC110 - a process
+                await asyncio.sleep(0.05)
+            sleeper = await b.agents.start(Sleeper, "s", hints={"host": "a"})
+            if has_child:
+                await until(sleeper.heartbeat_process)
+            if b.leader != leader:
+                await b.transfer_leadership(leader, retry=10)
+            await asyncio.sleep(0.5)  # the child learns the term
+            yield b, process, sleeper
     finally:
-        await asyncio.gather(b.kill(), c.kill())
+        with suppress(ProcessLookupError):
+            process.kill()
+        await asyncio.gather(process.wait(), b.kill(), c.kill())
 
 
-@pytest.mark.runner(run=asyncio.run)
-async def test_a_blocking_method_costs_its_neighbours_time_and_nothing_else(tmp_path: Path) -> None:
+async def until_failed_over(b):
+    async def has_moved():
+        with suppress(quorate.Unavailable):
+            return (await b.agents.whereis("s")).host in ("b", "c")
+
+    await until(has_moved)
+
+
+@pytest.mark.parametrize(("leader", "uses_tls"), [("a", False), ("b", True)])
+async def test_a_stall_evicts_nothing_with_or_without_the_gil(tmp_path, leader, uses_tls):
+    issued = dev_certificates(tmp_path / "certs", list("abc")) if uses_tls else {}
+    tls = {name: [str(files.cert), str(files.key), str(files.ca)] for name, files in issued.items()}
+    async with sleeper_in_a_process(tmp_path, leader, tls=tls) as (b, _, sleeper):
+        _, *placement = await sleeper.sleep(0)
+        assert placement[0] == "a"
+        assert await sleeper.sleep(STALL_S, holds_gil=True) == [2, *placement]
+        assert await sleeper.sleep(STALL_S) == [3, *placement]
+        assert "host a were evicted" not in (await b.health(timeout=10)).text
+
+
+async def test_without_the_child_only_the_gil_evicts_and_health_says_why(tmp_path):
+    async with sleeper_in_a_process(tmp_path, has_child=False) as (b, _, sleeper):
+        _, *placement = await sleeper.sleep(0)
+        assert await sleeper.sleep(STALL_S) == [2, *placement]
+        sleeper.tell.sleep(2 * STALL_S, holds_gil=True)
+        await until_failed_over(b)
+
+        async def names_the_setting():
+            return "raise `standstill_max_s`" in (await b.health(timeout=2)).text
+
+        await until(names_the_setting)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports a suspended process")
+@pytest.mark.parametrize("signal_number", [signal.SIGKILL, signal.SIGSTOP])
+async def test_a_dead_or_suspended_host_gets_no_heartbeats(tmp_path, signal_number):
+    async with sleeper_in_a_process(tmp_path) as (b, process, sleeper):
+        stat = Path(f"/proc/{await sleeper.heartbeat_process()}/stat")
+        os.kill(process.pid, signal_number)
+        await until_failed_over(b)
+        with suppress(ProcessLookupError):
+            process.kill()
+
+        async def has_child_ended():
+            try:
+                return ") Z" in stat.read_text()  # noqa: ASYNC240 - not a disk
+            except OSError:
+                return True
+
+        await until(has_child_ended)
+
+
+async def test_a_stalled_host_behind_a_silent_proxy_fails_over(tmp_path, toxiproxy_binary):
     peers = dict(zip("abc", free_addresses(3), strict=True))
-    words = [sys.executable, __file__, str(tmp_path), json.dumps(peers)]
-    child = await asyncio.create_subprocess_exec(*words, env=child_environment())
-    try:
-        await asyncio.wait_for(blocked(tmp_path, peers), MAX_WAIT_S)
-    finally:
-        child.kill()
-        await child.wait()
+    async with ToxiproxyServer(toxiproxy_binary) as server:
+        links = ProxyLinks(server, peers, free_ports(6))
+        await links.open()
+        dial = {a: {b: links.dialled[a, b] for b in peers if b != a} for a in peers}
+        async with sleeper_in_a_process(tmp_path, "b", peers, dial) as (b, _, sleeper):
+            sleeper.tell.sleep(int(STANDSTILL_MAX_S), holds_gil=True)
+            await asyncio.sleep(STALL_S)
+            assert (await b.agents.whereis("s")).host == "a"
+            await links.apply(
+                {pair: Condition("black_hole") for pair in links.pairs if "a" in pair}
+            )
+            await until_failed_over(b)
 
 
-async def be_blocked(folder: Path, peers: dict[str, str]) -> None:
-    async with host("a", folder, peers) as a:
+async def run_host_a(folder, peers, dial, tls, has_child) -> None:
+    if not has_child:
+        HeartbeatProcess.start = lambda self, standstill_max_s: None
+    async with host("a", folder, peers, dial, tls) as a:
         a.agents.register(Sleeper)
         await asyncio.sleep(MAX_WAIT_S)
 
 
 if __name__ == "__main__":
-    asyncio.run(be_blocked(Path(sys.argv[1]), json.loads(sys.argv[2])))
+    asyncio.run(run_host_a(*json.loads(sys.argv[1])))

@@ -1,8 +1,13 @@
 """The watchdog lets an idle loop sleep, and still detects what blocks the loop."""
 
 import asyncio
+import ctypes
 import gc
+import sys
 import time
+from functools import partial
+from pathlib import Path
+from types import FunctionType
 
 import pytest
 import uvloop
@@ -39,3 +44,43 @@ def test_a_loop_that_sleeps_is_not_woken_and_one_that_stands_is_named(run, monke
             dog.unlisten(stalls.append)
 
     run(hog())
+
+
+def imported_from(file, function):
+    """Return a copy of `function` that belongs to the module in `file`."""
+    return FunctionType(function.__code__, {"__name__": Path(file).stem, "__file__": file})
+
+
+@pytest.mark.parametrize("folder", ["/srv/shop", "/env/site-packages/shop"])
+def test_a_report_names_the_application_below_any_number_of_library_frames(folder):
+    def driver(describe, get_frame, depth, itself):
+        return itself(describe, get_frame, depth - 1, itself) if depth else describe(get_frame())
+
+    async def handler(query):
+        return query()
+
+    library = imported_from("/env/site-packages/driver.py", driver)
+    query = partial(library, watchdog._where, sys._getframe, 9, library)
+    report = asyncio.run(imported_from(f"{folder}/views.py", handler)(query))
+    assert report.count("<locals>.driver") == watchdog.FRAMES_SHOWN
+    assert "<locals>.handler" in report
+
+
+def test_a_call_that_holds_the_gil_is_reported_with_its_caller(monkeypatch):
+    monkeypatch.setattr(watchdog, "STARVED_RATIO", 0)
+
+    async def serializer():
+        dog, stalls = watchdog.Watchdog(asyncio.get_running_loop(), time.monotonic), []
+        dog.listen(stalls.append)
+        try:
+            for _ in range(5):  # a busy machine may delay the watchdog until the call has returned
+                await asyncio.sleep(0.2)
+                ctypes.PyDLL(None).usleep(500_000)
+                await asyncio.sleep(0.2)
+                if any("serializer" in stall.where and stall.seconds > 0.3 for stall in dog.last):
+                    return
+            raise AssertionError(list(dog.last))
+        finally:
+            dog.unlisten(stalls.append)
+
+    asyncio.run(serializer())

@@ -77,6 +77,8 @@ class HostLease:
         """The lease with which the host is joining. It is renewed, but no agent relies on it."""
         self._freezes = FreezeDetector(context.group.clock.monotonic, self._ttl_s)
         self._late_since = self._doubtful_since = float("inf")
+        self.last_eviction = (float("-inf"), "")
+        """When this host last lost its agents along with a lease, and why."""
         self._started = False
         self.on_survived: Callable[[int], None] = lambda lease: None
         """Called with a lease that ends although this process has not frozen."""
@@ -375,6 +377,8 @@ class HostLease:
         if self.lease in leases and self.lease:
             if not self._freezes.froze_since(self._confirmed_at):
                 self.on_survived(self.lease)
+            if self._classes.all():
+                self.last_eviction = (self._clock(), self._why_lost())
             self.lease = 0
             self._valid_until = float("-inf")
             self._confirmed_at = float("-inf")
@@ -382,6 +386,16 @@ class HostLease:
             self._counts["lost"] += 1
             self._become("lost")
             self._join_soon()
+
+    def _why_lost(self) -> str:
+        froze_s = self._freezes.last_freeze_s()
+        # A shorter freeze leaves time for a renewal.
+        if self._freezes.froze_since(self._confirmed_at) and froze_s > self._ttl_s / 2:
+            return (
+                f"its event loop was blocked or paused for at least {froze_s:.1f} s. Move blocking "
+                "calls off the loop, or raise `standstill_max_s`"
+            )
+        return self._group.stalled or "no leader confirmed its lease in time"
 
     def on_snapshot_installed(self) -> None:
         """Check that the lease still exists, after a snapshot skipped log entries."""

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import logging
 import selectors
 import sys
 import threading
 import time
+import traceback
 from collections import deque
 from collections.abc import Callable
 from types import CodeType, FrameType
@@ -35,6 +37,7 @@ STARVED_RATIO: Final = 0.5
 REPORTS_KEPT: Final = 100
 AGAIN_S: Final = 10.0
 """The minimum interval between reports of the same method. Every stall is still counted."""
+_ASYNC: Final = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 _SELECT: Final = selectors.DefaultSelector.select.__code__
 _TURN: Final = Activation._run.__code__  # pyright: ignore[reportPrivateUsage]
 
@@ -49,7 +52,7 @@ class LoopStall(NamedTuple):
     """The agent whose turn was running, or empty."""
     method: str
     where: str
-    """The innermost frames; empty if no Python code could run meanwhile."""
+    """The innermost frames and the application's; empty if no Python code could run meanwhile."""
 
     def __str__(self) -> str:
         who = f"agent {self.agent!r}, {self.method}" if self.agent else "something"
@@ -160,7 +163,8 @@ class Watchdog:
             woke_at = self._now()
             passed_s, before_s = woke_at - slept_at, used_s
             slept_at, used_s = woke_at, time.process_time()
-            if passed_s > ASK_S + LIMIT_S and used_s - before_s < STARVED_RATIO * passed_s:
+            is_late = passed_s > ASK_S + LIMIT_S
+            if is_late and used_s - before_s < STARVED_RATIO * passed_s:
                 self.starved_total += 1
                 self._starved = True
             asked_at = self._asked_at
@@ -173,6 +177,9 @@ class Watchdog:
                     continue
                 shouted = False
                 self._asked_at = woke_at
+                if is_late and not self._starved and not self._is_asleep():
+                    # A call held the GIL until now, and its caller is still on the stack.
+                    self._asked_at, self._seen = woke_at - passed_s + ASK_S, self._sample_stack()
                 try:
                     self._loop.call_soon_threadsafe(self._on_asked)
                 except RuntimeError:
@@ -226,13 +233,22 @@ def _turn_of(innermost: FrameType) -> tuple[str, str]:
 
 
 def _where(innermost: FrameType) -> str:
-    """Describe the innermost frames, starting with the innermost."""
-    lines: list[str] = []
-    frame: FrameType | None = innermost
-    while frame is not None and len(lines) < FRAMES_SHOWN:
-        code = frame.f_code
-        file = code.co_filename.rpartition("/")[2]
-        line = frame.f_lineno or code.co_firstlineno  # some instructions have no line
-        lines.append(f"{file}:{line} in {code.co_qualname}")
-        frame = frame.f_back
-    return " < ".join(lines)
+    """Describe the innermost frames and those that lead to the cause, innermost first."""
+    frames = [frame for frame, _ in traceback.walk_stack(innermost)]
+    foreign = [frame for frame in frames if not _is_python_or_quorate(frame)]
+    own = [frame for frame in foreign if "-packages" not in str(frame.f_globals.get("__file__"))]
+    # An installed application looks like a library, but its coroutine made the blocking call.
+    coroutines = [frame for frame in foreign if frame.f_code.co_flags & _ASYNC]
+    shown = {*frames[:FRAMES_SHOWN], *own[:1], *coroutines[:1]}
+    return " < ".join(_describe(frame) for frame in frames if frame in shown)
+
+
+def _is_python_or_quorate(frame: FrameType) -> bool:
+    package = str(frame.f_globals.get("__name__")).partition(".")[0]
+    return package == "quorate" or package in sys.stdlib_module_names
+
+
+def _describe(frame: FrameType) -> str:
+    code = frame.f_code
+    line = frame.f_lineno or code.co_firstlineno  # some instructions have no line
+    return f"{code.co_filename.rpartition('/')[2]}:{line} in {code.co_qualname}"
