@@ -14,7 +14,9 @@ import asyncio
 import math
 import shlex
 from collections.abc import Collection, Coroutine, Iterator
+from contextlib import suppress
 from pathlib import Path
+from traceback import TracebackException
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -29,8 +31,8 @@ END_S = 60.0
 LEADER_S = 30.0
 RESULT = "quorate_chaos_result"
 """The user property that carries a test's summary, also from a worker of pytest-xdist."""
-FAILURE = pytest.StashKey[str]()
-"""Why a test failed. Empty if it passed, and absent if it did not finish."""
+FAILURE = pytest.StashKey[str | None]()
+"""Why a chaos test failed: empty if it passed, and None if it did not finish."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -54,10 +56,13 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         item: The test.
         call: The outcome of its setup, call or teardown.
     """
+    if FAILURE not in item.stash:
+        return
     if call.when == "call" and call.excinfo is None:
         item.stash[FAILURE] = ""
     elif call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
-        first_line = str(call.excinfo.value).partition("\n")[0]
+        # Unlike `str(error)`, this survives an exception whose `__str__` raises.
+        first_line = str(TracebackException.from_exception(call.excinfo.value)).partition("\n")[0]
         item.stash[FAILURE] = f"{call.excinfo.typename}: {first_line}".removesuffix(": ")
 
 
@@ -70,7 +75,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     for reports in list(terminalreporter.stats.values()):
         for report in reports:
             properties: list[tuple[str, object]] = getattr(report, "user_properties", [])
-            text = dict(properties).get(RESULT)
+            text = next((entry[1] for entry in properties if entry[0] == RESULT), None)
             if text and report.when == "teardown":
                 terminalreporter.write_sep("-", f"quorate chaos: {report.nodeid}")
                 terminalreporter.write_line(text)
@@ -376,6 +381,7 @@ def _chaos_run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
     from quorate.chaos.live.runner.options import RunOptions
 
     test: Any = request.node
+    test.stash[FAILURE] = None
     marker = test.get_closest_marker("chaos")
     wanted: dict[str, Any] = {"folder": tmp_path / "runs"}
     wanted |= dict(marker.kwargs) if marker is not None else {}
@@ -389,7 +395,7 @@ def _chaos_run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
         finally:
             ending = asyncio.wait_for(opened.__aexit__(None, None, None), END_S)
             loop.run_until_complete(ending)
-        result = loop.run_until_complete(run.finish(test.stash.get(FAILURE, None)))
+        result = loop.run_until_complete(run.finish(test.stash[FAILURE]))
         if result.report is not None:
             test.user_properties.append((RESULT, "\n".join(result.ending())))
     finally:
@@ -419,10 +425,12 @@ def chaos_history(_chaos_run: Any) -> ChaosHistory:
 
 
 def _for_marked_tests(name: str) -> Any:
-    """Make a short alias of a fixture. It fails in unmarked tests, which may mean another one."""
+    """Make a short alias of a fixture. An unmarked test gets the fixture that the alias hides."""
 
     def fixture(request: pytest.FixtureRequest) -> Any:
         if request.node.get_closest_marker("chaos") is None:
+            with suppress(pytest.FixtureLookupError):
+                return request.getfixturevalue(name)  # that of a plugin that was loaded earlier
             pytest.fail(
                 f"the fixture {name!r} is quorate's, and requires @pytest.mark.chaos: add the "
                 f"marker, use chaos_{name}, or define your own fixture",

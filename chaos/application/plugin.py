@@ -109,7 +109,7 @@ def pytest_runtest_makereport(
             file.write(json.dumps(dataclasses.asdict(result)) + "\n")
         if result.met:
             item.session.shouldstop = "a fault met the test's code"
-    elif error is not None and not str(error).startswith("invalid test:"):
+    elif error is not None and not _text(error).startswith("invalid test:"):
         title, text = f"quorate: seed {run.seed}", _explain(item, run, _result(item, run, error))
         shown: Any = report.longrepr
         if hasattr(shown, "addsection"):
@@ -117,6 +117,11 @@ def pytest_runtest_makereport(
         else:
             report.sections.append((title, text))
     return report
+
+
+def _text(error: BaseException) -> str:
+    """Return `str(error)`, or a placeholder if that raises, which would abort the session."""
+    return str(traceback.TracebackException.from_exception(error))
 
 
 def _is_replay(config: pytest.Config) -> bool:
@@ -166,7 +171,7 @@ def _result(item: pytest.Item, run: VirtualRun, error: BaseException | None) -> 
     whole = _is_replay(config) and not config.getoption("quorate_results")
     if error is None:
         return Result("", faults.met, faults.struck, "")
-    message = f"{type(error).__name__}: {error}".partition("\n")[0]
+    message = f"{type(error).__name__}: {_text(error)}".partition("\n")[0]
     timeline = faults.timeline.render(whole=whole)
     return Result(_identity(run, error), faults.met, faults.struck, timeline, message)
 

@@ -27,8 +27,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from pysyncobj.journal import Journal as PySyncObjJournal
-
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, InvariantBroken
 from quorate.core.raft.entries import NO_OP_COMMAND, REGULAR, configuration_of
@@ -37,6 +35,7 @@ from quorate.core.raft.journal_buffer import JournalBuffer, Op, PendingFlush
 from quorate.core.raft.journal_records import BASE_INDEX, HEAD, KEY, REPLACE, recover
 from quorate.core.raft.journal_records import TABLES as TABLES
 from quorate.core.raft.members import Configuration
+from quorate.core.raft.pysyncobj_pin import Journal as PySyncObjJournal
 from quorate.core.storage.engine import LogEngine
 
 _FIRST_ROWS, _ROWS_MAX = 4, 64

@@ -12,9 +12,6 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from pysyncobj.config import FAIL_REASON
-from pysyncobj.node import Node
-
 from quorate.core.raft import entries
 from quorate.core.raft.elections import Elections
 from quorate.core.raft.follower import Follower
@@ -25,6 +22,7 @@ from quorate.core.raft.membership import Membership
 from quorate.core.raft.messages import Message, check_shape
 from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER, ROLE_NAMES, NodeState
 from quorate.core.raft.progress import Mode
+from quorate.core.raft.pysyncobj_pin import FAIL_REASON, Node
 from quorate.core.raft.reject_reasons import Refusal
 
 FROM_STRANGERS = frozenset({"pre_vote", "vote"})

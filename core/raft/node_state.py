@@ -15,17 +15,13 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any
 
-from pysyncobj.config import FAIL_REASON, SyncObjConf
-from pysyncobj.node import Node
-from pysyncobj.syncobj import SyncObj
-
 from quorate.core.clock import Clock
 from quorate.core.errors import InvariantBroken
-from quorate.core.raft import pysyncobj_pin
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.outbox import Outbox
+from quorate.core.raft.pysyncobj_pin import FAIL_REASON, Node, SyncObj, SyncObjConf
 from quorate.core.raft.reject_reasons import FROM_FAIL_REASON, Refusal
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
@@ -33,8 +29,6 @@ ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}
 
 _Waiting = tuple[bytes, Callable[[object, int], None]]
 """A command batch, and the callback for its refusal."""
-
-assert pysyncobj_pin.AUDITED_VERSION  # this import rejects any other PySyncObj
 
 
 def _alias(name: str) -> Any:

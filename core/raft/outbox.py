@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from pysyncobj.transport import Transport
-
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.messages import Message
+from quorate.core.raft.pysyncobj_pin import Transport
 
 HELD_MESSAGES_MAX = 16_384
 """While the disk hangs, older messages are dropped, which Raft tolerates."""

@@ -1,4 +1,4 @@
-"""Refuses to run with any PySyncObj other than the audited one.
+"""Imports PySyncObj without its side effects, and refuses any release but the audited one.
 
 `RaftNode` overrides private methods of PySyncObj. If an override were no longer called, a fixed
 hazard would silently return. The source of the relevant modules is therefore hashed at import and
@@ -9,36 +9,39 @@ from __future__ import annotations
 
 import hashlib
 import inspect
-
-import pysyncobj.config
-import pysyncobj.fast_queue
-import pysyncobj.journal
-import pysyncobj.node
-import pysyncobj.serializer
-import pysyncobj.syncobj
-import pysyncobj.transport
-import pysyncobj.version
+import pickle  # tidy-ok: only to undo PySyncObj's changes to it
+import sys
+from types import ModuleType
 
 from quorate.core.errors import InvariantBroken
+
+# Importing PySyncObj changes the standard library for the whole process. This module of it replaces
+# `socket.inet_ntop` with a function that works only on Windows, so an empty one takes its place.
+sys.modules.setdefault("pysyncobj.win_inet_pton", ModuleType("pysyncobj.win_inet_pton"))
+# It also replaces two opcodes of the pure-Python unpickler, which libraries such as joblib extend.
+_opcodes = dict(pickle._Unpickler.dispatch)  # pyright: ignore[reportPrivateUsage]
+try:
+    import pysyncobj.version
+    from pysyncobj.config import FAIL_REASON, SyncObjConf
+    from pysyncobj.journal import Journal
+    from pysyncobj.node import Node
+    from pysyncobj.syncobj import SyncObj
+    from pysyncobj.transport import Transport
+finally:
+    pickle._Unpickler.dispatch.update(_opcodes)  # pyright: ignore[reportPrivateUsage]
+
+__all__ = ["FAIL_REASON", "Journal", "Node", "SyncObj", "SyncObjConf", "Transport"]
 
 AUDITED_VERSION = "0.3.17"
 AUDITED_SHA256 = "e00862b71c004f5b3b74a1a9d2a258140311f0b169b4e513f025bbdf92ab7cdb"
 
-_MODULES = (
-    pysyncobj.config,
-    pysyncobj.fast_queue,
-    pysyncobj.journal,
-    pysyncobj.node,
-    pysyncobj.serializer,
-    pysyncobj.syncobj,
-    pysyncobj.transport,
-)
+_MODULES = ("config", "fast_queue", "journal", "node", "serializer", "syncobj", "transport")
 
 
 def source_sha256() -> str | None:
     """Return the hex hash of the installed PySyncObj's source, or None if it is unavailable."""
     digest = hashlib.sha256()
-    for module in _MODULES:
+    for module in (sys.modules[f"pysyncobj.{name}"] for name in _MODULES):
         digest.update(module.__name__.encode())
         try:
             digest.update(inspect.getsource(module).encode())

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from pysyncobj.config import FAIL_REASON
+from quorate.core.raft.pysyncobj_pin import FAIL_REASON
 
 
 class Refusal(Enum):

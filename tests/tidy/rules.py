@@ -305,7 +305,7 @@ def dotted(node: ast.expr) -> str:
 
 HOMES: dict[str, tuple[str, ...]] = {
     "pysyncobj": (
-        *("core/raft/", "chaos/virtual/control/", "chaos/control/", "bench/"),
+        *("core/raft/pysyncobj_pin.py", "chaos/virtual/control/", "chaos/control/", "bench/"),
         "tests/core/raft/contracts/",
     ),
     "lmdb": ("core/storage/", "bench/", "tests/core/storage/"),
