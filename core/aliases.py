@@ -1,4 +1,4 @@
-"""Keeps the documented paths of modules working after the modules have moved.
+"""Keeps documented module paths and pickled classes working after their modules have moved.
 
 An old path can be imported, and run with `python -m`. Both give the module at its current path.
 """
@@ -30,8 +30,30 @@ ALIASES: Final = {
     "quorate.chaos.running.options": "quorate.chaos.live.runner.options",
     "quorate.chaos.running.storm": "quorate.chaos.live.runner.storm",
     "quorate.hosts.config": "quorate.hosts.settings.config",
+    # A pickle names the module that defined its class in the release that wrote it.
+    "quorate.consistency.layers.cached": "quorate.consistency.cache.cache",
+    "quorate.consistency.layers.records": "quorate.consistency.cache.records",
+    "quorate.consistency.store.merging": "quorate.consistency.store.merge_functions",
+    "quorate.core.group.followed": "quorate.core.group.mirror",
+    "quorate.core.group.kv_answers": "quorate.core.group.kv_results",
+    "quorate.core.group.registry": "quorate.core.group.name_registry",
+    "quorate.core.group.sequences": "quorate.core.group.id_sequences",
+    "quorate.core.misuse": "quorate.core.context_manager_errors",
+    "quorate.core.pages": "quorate.core.pagination",
+    "quorate.hosts.agents.api.pages": "quorate.hosts.agents.api.listing",
+    "quorate.hosts.agents.health.backups": "quorate.hosts.agents.health.state_copies",
+    "quorate.hosts.agents.ownership.monitors": "quorate.hosts.agents.ownership.program_monitors",
+    "quorate.hosts.agents.runs.following": "quorate.hosts.agents.runs.watch",
+    "quorate.hosts.agents.state.reports": "quorate.hosts.agents.state.failover_report",
+    "quorate.hosts.ai.stand_in": "quorate.hosts.ai.fake_provider",
+    "quorate.hosts.cluster": "quorate.hosts.testing.cluster",
+    "quorate.hosts.health.answer": "quorate.hosts.health.diagnosis",
+    "quorate.hosts.model.published": "quorate.hosts.model.topic_messages",
+    "quorate.hosts.model.timing": "quorate.hosts.model.method_latency",
+    "quorate.hosts.queues.working": "quorate.hosts.queues.handler_runner",
+    "quorate.hosts.sync.roots": "quorate.hosts.sync.client_and_host",
 }
-"""The current path of each module, by a path that a release documented."""
+"""The current path of each module, by a path that a release documented or pickled."""
 
 
 class _Importer:

@@ -32,7 +32,7 @@ class ComputationFailed(Refused):
         text: The message of the original exception.
     """
 
-    def __init__(self, kind: str, text: str) -> None:
+    def __init__(self, kind: str, text: str = "") -> None:  # pickle passes one argument
         super().__init__(f"the computation failed: {kind}: {text}" if text else kind)
         self.kind = kind
         self.text = text

@@ -12,6 +12,7 @@ import os
 import re
 import types
 import typing
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,6 +31,10 @@ SECRETS = ("secret", "admin_token", "admin_tokens")
 """Settings whose values must never appear in a log or an error message."""
 SHARED = ("cluster", "secret")
 """Settings that must be equal on all hosts, so a rolling upgrade cannot change them."""
+ADDRESSES = ("peers", "dial")
+"""Settings that map host IDs to addresses."""
+ADDED_SETTINGS = ("audit_data_writes", "command_version_max")
+"""The settings that 0.1.0 lacks, newest first. Add each new setting at the front."""
 MISSPELLING_CUTOFF = 0.82
 """A name with two swapped letters is this similar to `secret`, but `db_secret` is not."""
 HOST_ID = re.compile(r"^[a-z0-9][a-z0-9._-]{0,62}$")
@@ -196,6 +201,13 @@ class Settings(PublicApi):
     def peers_name(self) -> str | None:
         """The "name:port" for DNS discovery, or None if the peers are listed."""
         return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
+
+    def __setstate__(self, values: list[Any]) -> None:
+        # A pickle has the values without their names, and lacks those that were added later.
+        names = [setting.name for setting in dataclasses.fields(self)]
+        absent = ADDED_SETTINGS[: len(names) - len(values)]
+        present = (name for name in names if name not in absent)
+        Settings.__init__(self, **dict(zip(present, values, strict=True)))
 
     def __post_init__(self) -> None:
         check_labels(self, self.labels)
@@ -406,20 +418,25 @@ def load_toml(path: str | Path) -> dict[str, Any]:
         The values by name.
 
     Raises:
-        ConfigError: The file cannot be read, is not valid TOML, or has an unknown or
-            misplaced key.
+        ConfigError: The file cannot be read, is not valid TOML, or has an unknown key or a
+            misplaced secret.
     """
     values, headers = read_toml(path)
     known = {"id", "data", *typing.get_type_hints(Settings)}
     for table in (name for name in headers if isinstance(values.get(name), dict)):
         for key, value in values[table].items():
             is_role = (table, key) == ("admin_tokens", "admin") and not _is_address(value)
-            if (key in known and not is_role) or _is_secret(key, value):
-                raise ConfigError(
-                    f"{path}: {key!r} is below [{table}], which makes it part of that table: move "
-                    f"{key} above the first table and check its spelling (if it is neither a "
-                    f"setting nor a secret, write {table} = {{ {key} = ... }})"
-                )
+            is_secret = _is_secret(key, value) and not (table in ADDRESSES and _is_address(value))
+            if not is_secret and (key not in known or is_role):
+                continue
+            advice = (
+                f"{path}: {key!r} is below [{table}], which makes it part of that table: move "
+                f"{key} above the first table and check its spelling (if it is neither a "
+                f"setting nor a secret, write {table} = {{ {key} = ... }})"
+            )
+            if is_secret or table not in ("labels", "capacity", *ADDRESSES):
+                raise ConfigError(advice)
+            warnings.warn(advice, stacklevel=2)  # the user chooses the names in these tables
     for key in values:
         if key not in known:
             raise ConfigError(f"{path}: unknown setting {key!r}{suggestion(key, known)}")
@@ -431,6 +448,6 @@ def load_toml(path: str | Path) -> dict[str, Any]:
 def _is_secret(key: str, value: object) -> bool:
     """Return whether an entry names a secret, or is a secret setting with a misspelled name."""
     if key.lower().removesuffix("_file") in (*SECRETS, "token", "password"):
-        return True
+        return not isinstance(value, int | float)  # a number is the amount of a resource
     similar = difflib.get_close_matches(key.lower(), SECRETS, cutoff=MISSPELLING_CUTOFF)
     return bool(similar) and isinstance(value, str) and len(value) >= TOKEN_CHARS_MIN

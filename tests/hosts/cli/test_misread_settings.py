@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -47,21 +49,55 @@ def host_from(text: str, *words: str) -> quorate.Host:
     [
         *(f'{key} = "{TOKEN}"' for key in ("admin_token", "secret", "admin-tokn", "SCERET")),
         f'admin_tokens.read = "{TOKEN}"',
+        'token = "short"',
+        'secret_file = "/etc/secret"',
+    ],
+)
+def test_a_secret_below_a_header_is_refused(table: str, line: str) -> None:
+    with pytest.raises(ConfigError, match=r"move \S+ above the first table") as refused:
+        host_from(f"[{table}]\n{line}")
+    assert TOKEN not in str(refused.value)
+
+
+@pytest.mark.parametrize("table", TABLES)
+@pytest.mark.parametrize(
+    "line",
+    [
         'admin = "192.168.100.10:7501"',
         'cluster = "shop"',
         'data = "/srv/a"',
         "timeout_s = 3",
         'timeout_s = "3"',
         "join = true",
-        'token = "short"',
-        'secret_file = "/etc/secret"',
         'agents = ["shop:Cart"]',
     ],
 )
-def test_a_setting_below_a_header_is_refused(table: str, line: str) -> None:
-    with pytest.raises(ConfigError, match=r"move \S+ above the first table") as refused:
-        host_from(f"[{table}]\n{line}")
-    assert TOKEN not in str(refused.value)
+def test_another_setting_below_a_header_is_reported(table: str, line: str) -> None:
+    advice = r"move \S+ above the first table"
+    if table in ("labels", "capacity", "peers", "dial"):
+        with pytest.warns(UserWarning, match=advice), suppress(ConfigError):  # for a wrong type
+            host_from(f"[{table}]\n{line}")
+    else:
+        with pytest.raises(ConfigError, match=advice):
+            host_from(f"[{table}]\n{line}")
+
+
+@pytest.mark.filterwarnings("ignore:.*above the first table")
+@pytest.mark.parametrize(
+    ("table", "name", "value"),
+    [
+        *(("labels", name, "prod") for name in ("cluster", "id", "data", "admin", "tls", "agents")),
+        *(("capacity", name, 5) for name in ("agents", "token", "secret")),
+        *(
+            (table, name, "127.0.0.1:1")
+            for table in ("peers", "dial")
+            for name in ("data", "token")
+        ),
+    ],
+)
+def test_a_label_resource_or_peer_may_be_named_like_a_setting(table: str, name: str, value) -> None:
+    host = host_from(f'listen = "127.0.0.1:2"\n[{table}]\n{name} = {value!r}')
+    assert getattr(host.settings, table)[name] == value
 
 
 def test_the_role_admin_is_not_taken_for_the_setting() -> None:
@@ -88,7 +124,8 @@ def test_a_harmless_label_is_accepted_below_a_header(name: str, text: str) -> No
 @pytest.mark.parametrize("name", ["cluster", "admin", "secret", "secrets"])
 def test_any_label_is_accepted_inline_by_flag_and_in_python(name: str) -> None:
     text = "quorate-production"
-    with pytest.raises(ConfigError, match=f"write labels = {{ {name} = "):
+    expect = partial(pytest.raises, ConfigError) if "secret" in name else pytest.warns
+    with expect(match=f"write labels = {{ {name} = "):
         host_from(f'[labels]\n{name} = "{text}"')
     for host in (
         host_from(f'labels = {{ {name} = "{text}" }}'),
