@@ -4,9 +4,7 @@ Install the extra `key-value` to use this module. See `docs/guide/fastmcp.md`.
 """
 
 from quorate.hosts.adapters import requires_extra
-from quorate.hosts.adapters.versions import require_version
 
-require_version("py-key-value-aio", "0.5")
 with requires_extra("quorate.key_value", extra="key-value", packages=("key_value",)):
     from quorate.hosts.adapters.key_value import QuorateStore
 

@@ -4,7 +4,9 @@ Install the extra `langgraph` to use this module. See `docs/guide/langgraph.md`.
 """
 
 from quorate.hosts.adapters import requires_extra
+from quorate.hosts.adapters.versions import check_framework
 
+check_framework("langgraph-checkpoint", "4.4", "4.4")
 with requires_extra(
     "quorate.langgraph", extra="langgraph", packages=("langgraph", "langchain_core")
 ):

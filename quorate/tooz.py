@@ -24,6 +24,9 @@ from tooz.coordination import Capabilities, Characteristics, CoordAsyncResult
 
 import quorate
 from quorate import Else, If, Then, count, created, delete, exists, get, put, sync
+from quorate.hosts.adapters.versions import check_framework
+
+check_framework("tooz", "9.2", "9.2")
 
 T = TypeVar("T")
 SECONDS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0}

@@ -32,6 +32,7 @@ from quorate.hosts.adapters.kv_helpers import (
     segment,
     transactions,
 )
+from quorate.hosts.adapters.versions import check_framework
 
 PAGE_KEYS = 1000
 
@@ -193,3 +194,13 @@ class QuorateStore(
     async def _delete_store(self) -> bool:
         await self._rows.delete_prefix("")
         return True
+
+
+# The store overrides these hooks. If one were renamed, py-key-value would silently not call it.
+_HOOKS = """BaseStore._setup BaseStore._get_managed_entry BaseStore._get_managed_entries
+BaseStore._put_managed_entry BaseStore._put_managed_entries BaseStore._delete_managed_entry
+BaseStore._delete_managed_entries BaseEnumerateKeysStore._get_collection_keys
+BaseEnumerateCollectionsStore._get_collection_names BaseDestroyCollectionStore._delete_collection
+BaseDestroyStore._delete_store"""
+_NAMES = [f"key_value.aio.stores.base:{hook}" for hook in _HOOKS.split()]
+check_framework("py-key-value-aio", "0.5", "0.5", *_NAMES)

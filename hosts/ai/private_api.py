@@ -1,6 +1,6 @@
 """Everything that the chat needs from Pydantic AI beyond its public API.
 
-Before you allow another release, also check the module names in `stack_inspection.py`.
+Before you list another release as tested, also check the module names in `stack_inspection.py`.
 """
 
 from __future__ import annotations
@@ -8,9 +8,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from quorate.hosts.adapters.versions import require_version  # tidy-ok: it imports no adapter
+from quorate.hosts.adapters.versions import check_framework  # tidy-ok: it imports no adapter
 
-require_version("pydantic-ai-slim", "2.82")
+_TOOLSET = "pydantic_ai.durable_exec._toolset"
+_CAPABILITY = "pydantic_ai.durable_exec:BaseDurabilityCapability"
+check_framework(
+    *("pydantic-ai-slim", "2.82", "2.85", f"{_TOOLSET}:DurableToolsetBase"),
+    *(f"{_TOOLSET}:wrap_tool_call_result", f"{_TOOLSET}:unwrap_tool_call_result"),
+    *(f"{_CAPABILITY}._model_request_operation", f"{_CAPABILITY}._model_request_stream_operation"),
+)
 
 import pydantic_ai.durable_exec._toolset as _toolset  # noqa: E402
 from pydantic_ai.durable_exec import BaseDurabilityCapability  # noqa: E402

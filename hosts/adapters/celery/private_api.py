@@ -1,5 +1,5 @@
 # pyright: basic
-"""Every use of a private name of Celery or kombu. Only the tested releases are accepted."""
+"""Every use of a private name of Celery or kombu."""
 
 from __future__ import annotations
 
@@ -12,10 +12,16 @@ from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import Ignore
 from celery.utils import functional
 
-from quorate.hosts.adapters.versions import require_version
+from quorate.hosts.adapters.versions import check_framework
 
-require_version("celery", "5.7")
-require_version("kombu", "5.7")
+_BACKEND_METHODS = "_get_result_meta _ensure_not_eager _chord_result_expires _store_result"
+check_framework(
+    *("celery", "5.7", "5.7", "celery.utils.functional:_regen"),
+    *(f"celery.backends.base:KeyValueStoreBackend.{name}" for name in _BACKEND_METHODS.split()),
+    *("celery.result:AsyncResult._maybe_set_cache", "celery.app.amqp:AMQP._retry_publish"),
+    "celery.concurrency.base:BasePool.on_apply",
+)
+check_framework("kombu", "5.7", "5.7")
 
 LazyList = functional._regen
 """The tasks or results of a generator. Iterating over them runs the generator."""

@@ -2,7 +2,6 @@
 
 import ast
 import re
-import runpy
 import ssl
 from pathlib import Path
 
@@ -85,12 +84,6 @@ def test_a_default_is_accepted_in_any_form(steps):
     assert start(redis_db="0", broker_transport_options={"priority_steps": steps}) == start()
 
 
-def test_an_untested_celery_is_refused(monkeypatch):
-    monkeypatch.setattr("importlib.metadata.version", lambda _: "5.99.0")
-    with pytest.raises(ImportError, match="private names of celery"):
-        runpy.run_path(private_api.__file__)
-
-
 def test_one_module_has_the_private_names():
     own = set(), set()
     for path in (ROOT / "hosts/adapters/celery").glob("*.py"):
@@ -115,9 +108,3 @@ def test_an_ignored_tls_setting_is_caught(monkeypatch):
     monkeypatch.setattr(options, "_with_tls", lambda address, *_: address)
     with pytest.raises(AssertionError, match="None == ''"):
         test_tls_is_used_or_refused(0, "broker_use_ssl")
-
-
-def test_a_skipped_version_check_is_caught(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.adapters.versions.require_version", lambda *_: None)
-    with pytest.raises(pytest.fail.Exception, match="DID NOT RAISE"):
-        test_an_untested_celery_is_refused(monkeypatch)

@@ -209,10 +209,3 @@ def test_a_missing_package_names_the_extra(monkeypatch, name: str, needs: str) -
     monkeypatch.setitem(sys.modules, needs, None)
     with pytest.raises(ModuleNotFoundError, match=rf"\.\[{name.replace('_', '-')}\]"):
         importlib.import_module(f"quorate.{name}")
-
-
-def test_an_untested_release_of_py_key_value_is_refused(monkeypatch):
-    monkeypatch.delitem(sys.modules, "quorate.key_value", raising=False)
-    monkeypatch.setattr("importlib.metadata.version", lambda name: "0.6.0")
-    with pytest.raises(ImportError, match=r"py-key-value-aio==0\.5"):
-        importlib.import_module("quorate.key_value")

@@ -1,8 +1,6 @@
 """What a model request carries, and what its caller and telemetry learn of it."""
 
-import importlib
 from contextlib import nullcontext
-from importlib import metadata
 
 import pydantic_ai
 import pytest
@@ -159,9 +157,3 @@ def test_a_step_that_drops_the_finish_reason_is_caught(monkeypatch):
     monkeypatch.setattr(StepRow, "encode", lambda row: encode(row._replace(note="")))
     with pytest.raises(quorate.AgentError, match="a reason is lost"):
         run_test(test_a_replay_has_the_finish_reason)
-
-
-def test_an_untested_release_of_pydantic_ai_is_refused(monkeypatch):
-    monkeypatch.setattr(metadata, "version", lambda _: "2.999.0")
-    with pytest.raises(ImportError, match=r"pydantic-ai-slim.*not 2\.999"):
-        importlib.reload(private_api)
