@@ -2,7 +2,7 @@
 
 from typing import Final
 
-VERSION = "0.2.0"
+VERSION = "0.3.0"
 
 COMMAND_VERSION: Final = 9
 """The newest version of the log's commands. `core/machine/commands.py` lists the versions."""

@@ -70,6 +70,23 @@ def test_a_postponed_upgrade_can_be_rolled_back_and_a_finished_one_cannot(trees,
     assert run(ROOT, folder, "5")["jobs"] == ["1", "2", "3", "4", "5"]
 
 
+def test_an_upgrade_from_f6475690_can_be_rolled_back(tmp_path):
+    old, folder, backup = source_tree("f6475690"), tmp_path / "a", str(tmp_path / "new.backup")
+    limit = COMMAND_VERSIONS["f6475690"]
+    run(old, folder, "1")
+    upgraded = run(ROOT, folder, "2", settings={"command_version_max": limit}, backup=backup)
+    assert upgraded["version"] == limit
+    assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
+
+    restored = tmp_path / "restored" / "a"
+    done = run_python(old, "-m", "quorate", "restore", backup, "--data", restored)
+    assert done.returncode == 0, done.stderr
+    assert run(old, restored, "3")["jobs"] == ["1", "2", "3"]
+
+    assert run(ROOT, folder, "4", finalize=True)["jobs"] == ["1", "2", "3", "4"]
+    assert is_refused(old, folder) == (limit < COMMAND_VERSION)
+
+
 @pytest.mark.parametrize("commit", RELEASES)
 def test_after_a_crash_during_the_switch_the_old_release_works_or_refuses(trees, tmp_path, commit):
     old, refusals = trees[commit], []

@@ -215,7 +215,8 @@ async def upgrade(deployment, released, procedure):
         await asyncio.sleep(DELAY_S)  # new formats come into use after the switch
         await deployment.wait_for_load()
         assert await command_version(deployment) == COMMAND_VERSION
-        await be_refused(deployment, released, "c")
+        if COMMAND_VERSIONS[released.name] < COMMAND_VERSION:
+            await be_refused(deployment, released, "c")
         (deployment.folder / "quiet").touch()
         await deployment.wait_until_none(lambda: unfinished(client, deployment.ledger(), gone))
         assert not watcher.done(), watcher.exception()
@@ -240,6 +241,7 @@ SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make so
     [
         ("c28c9a2", "abc", upgrade_at_once),
         ("faa06acc", "abc", roll_back_and_finalize),
+        ("f6475690", "abc", roll_back_and_finalize),
         pytest.param("c28c9a2", "abc", roll_back_and_finalize, marks=SOAK),
         pytest.param("faa06acc", "abcde", roll_back_and_finalize, marks=SOAK),
     ],
