@@ -51,7 +51,9 @@ async def scripted(messages, info):
     ASKED.append([str(getattr(part, "content", "call")) for part in parts])
     kinds = [part.part_kind for part in parts]
     assert kinds.count("tool-call") == kinds.count("tool-return"), "a call has no result"
-    question = next(part for part in reversed(parts) if part.part_kind == "user-prompt").content
+    prompts = [part.content for part in parts if part.part_kind == "user-prompt"]
+    # Pydantic AI 2.85 tells the model in a prompt of its own that a tool is no longer available.
+    question = next(text for text in reversed(prompts) if not text.startswith("<system>"))
     done = sum(one.kind == "response" and one.run_id == messages[-1].run_id for one in messages)
     if question == "?":
         yield "well"
