@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
 from quorate.core.typed import deserialize
 from quorate.core.typed.compiler import Compiler
+from quorate.core.typed.discarded_fields import CompletedRead
 from quorate.core.typed.round_trip import Tolerance, difference
 from quorate.core.typed.serialize import Inspect, flatten
 from quorate.core.typed.type_hints import Hint, Scope
@@ -52,6 +53,8 @@ class Reader(NamedTuple):
     """Whether a declared value may come back plain although the annotation is not `Any`."""
     unresolved: tuple[str, ...] = ()
     """The names in the annotation that do not exist at run time."""
+    may_discard: bool = False
+    """Whether `read` may build a class from a dict and ignore some of its keys."""
 
     @classmethod
     def of(cls, function: Callable[[Any], Any]) -> Reader:
@@ -64,20 +67,26 @@ class Reader(NamedTuple):
 
     def __call__(self, plain: Any) -> Any:
         """Return the declared value. Raises `ValueError`, which says what does not fit."""
-        return self.read(plain, {})
+        value = self.read(plain, {})
+        if self.may_discard:
+            CompletedRead(plain, value, self.read).warn_of_discarded_fields()
+        return value
 
     def again(self, value: object) -> Any:
         """Read a value that may have been rebuilt already. Raises `ValueError`."""
         if is_plain(value):
             return self(value)
-        back = self(_flatten(value, None))
-        is_subclass = type(value) is not type(back) and isinstance(value, type(back))
-        return value if is_subclass else back
+        plain = _flatten(value, None)
+        back = self.read(plain, {})
+        if type(value) is not type(back) and isinstance(value, type(back)):
+            return value
+        CompletedRead(plain, back, self.read).warn_of_discarded_fields()
+        return back
 
     def check(self, value: object) -> None:
         """Raise `ValueError` if the value does not fit, or would not come back as it is."""
         if is_plain(value):
-            back = self(value)
+            back = self.read(value, {})
             if type(value) is int and type(back) is float and back != value:
                 raise ValueError("the int has more digits than a float")
             return
@@ -86,7 +95,7 @@ class Reader(NamedTuple):
         except (TypeError, ValueError):
             return  # encoding the value reports this
         allowed = Tolerance(flattened=not self.is_vague)
-        found = difference(value, self(plain), allowed)
+        found = difference(value, self.read(plain, {}), allowed)
         if found is None:
             return
         remedy = "annotate it with its exact class, or with a union whose members differ in fields"
@@ -122,7 +131,8 @@ def _check_dataclass(value: object, plain: object) -> None:
     kind: Any = type(value)
     variables = getattr(kind, "__parameters__", ())  # the reader supplies their types
     try:
-        back = _reader_of_type(kind[(Any,) * len(variables)] if variables else kind)(plain)
+        annotation = kind[(Any,) * len(variables)] if variables else kind
+        back = _reader_of_type(annotation).read(plain, {})
     except (ValueError, TypeError):
         return  # it can still be read without a type, and a typed read fails with this error
     if found := difference(value, back, Tolerance(flattened=True, flattened_fields=True)):
@@ -148,7 +158,7 @@ def read(value: object, wanted: TypeForm[T], what: str) -> T:
         WrongType: The value does not fit. The message starts with `what`.
     """
     try:
-        return _reader_of_type(wanted).read(value, {})
+        return _reader_of_type(wanted)(value)
     except ValueError as error:
         raise _wrong_type(wanted, what, error) from error
 
@@ -202,4 +212,5 @@ def _compile(hint: Hint, *, for_call: bool) -> Reader:
     except Exception as error:  # an annotation may be anything
         refuse = deserialize.instance(None, f"the annotation is not supported ({error!r:.200})")
         return Reader(refuse, converts=False, is_vague=True)
-    return Reader(compiled, compiler.converts, compiler.is_vague, tuple(compiler.unresolved))
+    converts, unresolved = compiler.converts, tuple(compiler.unresolved)
+    return Reader(compiled, converts, compiler.is_vague, unresolved, may_discard=converts)

@@ -284,7 +284,7 @@ def _fit(result: object, value: Any) -> int:
         return 0
     used = set[object](plain if plain.__class__ is dict else ())
     if is_model(type(result)):
-        used |= pydantic_support.input_keys(type(result))
+        used.update(pydantic_support.input_keys(type(result)))
     return -len(value.keys() - used)
 
 

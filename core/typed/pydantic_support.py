@@ -101,13 +101,13 @@ def _output_keys(kind: Any) -> dict[str, object]:
     return {key: name for key, name in keys.items() if key and key not in accepted}
 
 
-def input_keys(kind: Any) -> set[object]:
-    """Return the keys that a model takes its fields from: their names and their aliases."""
-    keys = set[object](kind.model_fields)
-    for one in kind.model_fields.values():
-        for alias in getattr(one.validation_alias, "choices", [one.validation_alias]):
-            keys.add(getattr(alias, "path", [alias])[0])
-    return keys - {None}
+def input_keys(kind: Any) -> dict[object, str]:
+    """Return the field for each key that a model reads: its name, or one of its aliases."""
+    keys: dict[object, str] = {name: name for name in kind.model_fields}
+    for name, field in kind.model_fields.items():
+        for alias in getattr(field.validation_alias, "choices", [field.validation_alias or name]):
+            keys[getattr(alias, "path", [alias])[0]] = name
+    return keys
 
 
 def without_defaults(kind: Any, plain: Any) -> Any:
