@@ -47,9 +47,10 @@ PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.versio
 test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.14
 	@$(MAKE) --no-print-directory test PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
 
-test-replay: ## run only the tests that depend on asyncio's internals on another Python
+test-replay: $(READY) ## test the replay on another Python, and resume the runs of each Python on the other
 	@$(MAKE) --no-print-directory setup PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
 	$(PYTHON_VENV)/bin/python -m pytest -n 2 -m replay
+	$(PY) -m tests.hosts.agents.runs.other_python $(PYTHON_VENV)/bin/python
 
 test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
 	$(PY) -m tests.suites

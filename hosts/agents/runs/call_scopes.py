@@ -1,6 +1,7 @@
 """Names the child runs, jobs and messages of a body or a step, so that each takes effect once.
 
-A body's call is identified by its task and its position in that task, and is recorded as a step.
+A body's call is named after its task and its position in that task, and is recorded as a step. A
+replay whose tasks have other IDs finds the name again from the call's recorded path or content.
 An attempt of a step may take another path than the last one, so there a call is identified by its
 content.
 """
@@ -8,7 +9,7 @@ content.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -173,7 +174,9 @@ class StepScope:
         id_ = change.get("request_id") or self.request_id(name, identity)
         if stored is None or stored.identity != identity:
             await put({**change, "request_id": id_})
-            link = self._link(content)._replace(identity=identity)
+            link = self._link(content)._replace(
+                identity=identity, path=self.children.paths.get(name)
+            )
             await self.children.journal.keep_step(LINK + name, link.row())
         return id_
 
@@ -202,8 +205,18 @@ class BodyScope:
         """The same for children."""
         self.moved_to: dict[str, str] = {}
         """`Link.moved_to` since the last `retry()`, by the name of the link."""
+        self._taken: set[str] = set()
+        """The positions at which this execution has made calls."""
+        self._by_path: dict[int, tuple[str, Link]] = {}
+        """The position and the link of each recorded call."""
+        self._by_content: dict[tuple[str, int | None], list[str]] = defaultdict(list)
+        """The calls without a path, by their content and by `StepRow.asked` if they have ended."""
+        for name, row in body.history.rows.items():
+            if name.startswith(_result_label("")):
+                self._by_content[name.rpartition("#")[0], row.asked].append(name)
         for name in sorted(name.removeprefix(LINK) for name in rows if name.startswith(LINK)):
             if (link := self._link(name)) is not None and link.step == name:
+                self._index(name, link)
                 unmatched = self._unmatched.setdefault(link.content, set())
                 is_inherited = link.child and link.generation < run.generation
                 if link.retries == run.retries and not is_inherited:
@@ -217,6 +230,14 @@ class BodyScope:
                 elif link.retries < run.retries:
                     self._sent_before_retry.setdefault(link.content, []).append(name)
         self._moved_by_position = {position: name for name, position in self.moved_to.items()}
+
+    def _index(self, name: str, link: Link) -> None:
+        is_current = link.retries == self._run.retries
+        if link.path is not None and (is_current or link.path[0] not in self._by_path):
+            self._by_path[link.path[0]] = link.moved_to or name.rstrip("+"), link
+        elif is_current and not (link.child and link.generation < self._run.generation):
+            row = self._rows.get(name)  # an earlier release has written the link
+            self._by_content[link.content, row and row.asked].append(name)
 
     @property
     def is_running(self) -> bool:
@@ -238,31 +259,71 @@ class BodyScope:
         place = f"{strand and strand.id} {label}"
         return place, f"{label}#{digest(f'{place} {self._counts[place]}'):015x}"
 
+    def _position(self, label: str, content: str | None = None) -> str:
+        """Return the name that the journal has, or will have, for the position of the next call."""
+        strand, name = self._body.sequencer.scheduler.current, self._next(label)[1]
+        path = strand.lineage.path(label, peek=True)[0] if strand else 0
+        if name in self._taken:  # `wait_for` on another Python shifts the calls of a task
+            name = f"{label}#{path:015x}"
+        is_named_alike = (link := self._link(name)) is not None and link.content == content
+        row = self._rows.get(name)
+        if is_named_alike and row is not None and row.asked <= self._body.history.position:
+            return name
+        position, link = self._by_path.get(path, ("", None))
+        if link and link.path and self._is_free(position, link.path[1]):
+            is_current = link.retries == self._run.retries
+            if link.content == content or (is_current and not is_named_alike):
+                return position
+        if is_named_alike or content is None or (not content and self._body.is_recorded(name)):
+            return name
+        return self._position_by_content(content or label) or name
+
+    def _position_by_content(self, content: str) -> str:
+        """Find a call that has no recorded path, unless several finished ones could be meant."""
+        history = self._body.history
+        finished = self._by_content.get((content, history.position), ())
+        if names := [name for name in finished if self._is_free(name, history.rows[name].place)]:
+            return "" if names[1:] else names[0]
+        unfinished = self._by_content.get((content, None), ())
+        return next((name for name in unfinished if name not in self._taken), "")
+
+    def _is_free(self, position: str, task_id: int) -> bool:
+        return position not in self._taken and not self._body.history.is_other_task(task_id)
+
+    def _take(self, label: str, position: str) -> list[int] | None:
+        """Count a call, and return its path."""
+        self._counts[self._next(label)[0]] += 1
+        self._taken.add(position)
+        strand = self._body.sequencer.scheduler.current
+        return strand and strand.lineage.path(label)
+
     def _link(self, name: str) -> Link | None:
         return link_of(self._rows.get(LINK + name))
 
     def records(self, label: str) -> bool:
-        place, name = self._next(label)
+        name = self._position(label)
         if LINK + name in self._rows or self._body.is_recorded(name):
             return True
         # An earlier release made this call without a row, and a step in its place would not fit.
         is_passed = self._run.predates_links and bool(self._body.history.not_reached())
         if is_passed or (self.children is not None and not self.children.is_supported):
-            self._counts[place] += 1  # later calls keep their names
+            self._take(label, name)  # later calls keep their names
             return False
         return True
 
     def has_child(self, method: str, agent: str) -> bool:
-        link = self._link(self._next(method)[1])
+        link = self._link(self._position(method))
         return link is not None and link.agent == agent
 
     def name(self, label: str, content: str, asked_id: str = "") -> str:
-        place, name = self._next(label)
-        self._counts[place] += 1
+        name = self._position(label, content)
+        path = self._take(label, name)
         if earlier := self._sent_before_retry.get(content):
             return earlier.pop()
         if self._run.retries:
             name = self._moved_by_position.get(name) or self._name_after_retry(name, content)
+        if self.children is not None:
+            self.children.paths[name] = path
         link = self._link(name)
         if link is not None and link.content in self._unmatched:
             self._unmatched[link.content].discard(name)
@@ -315,7 +376,7 @@ class BodyScope:
         replaced = [
             method
             for method in sorted(self._recorded_methods if is_child else ())
-            if (link := self._link(self._next(method)[1]))
+            if (link := self._link(self._position(method)))
             and link.retries == self._run.retries
             and not link.moved_to
         ]

@@ -58,6 +58,8 @@ class Link(NamedTuple):
     """`RunRow.generation` of the parent."""
     moved_to: str = ""
     """The position of the call that took the link over after `retry()`, if it is another one."""
+    path: list[int] | None = None
+    """Where a body made the call: see `Lineage.path` in `replay/tasks.py`."""
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""

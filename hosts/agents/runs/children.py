@@ -96,6 +96,8 @@ class Children:
         """The last unfinished operation on each link."""
         self.moved_to: Mapping[str, str] = {}
         """`BodyScope.moved_to`, which grows as the body makes its calls."""
+        self.paths: dict[str, list[int] | None] = {}
+        """`Link.path` of the calls that the body has made, by name."""
 
     @property
     def is_supported(self) -> bool:
@@ -238,6 +240,7 @@ class Children:
             self._runs.check_same(link.child, child, link.agent, call.method)
         if child is not None and not self._is_mine(link.child, child):
             link = link._replace(detached=True)
+        link = link._replace(path=self.paths.get(name, link.path))
         link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
         put = commands.put(step_key(parent, LINK + name), stamped(link.row().encode()), ns=STEPS)
         # A proposal that is delayed must not start a child after the parent has failed.
@@ -355,7 +358,7 @@ class Children:
 
     def tell(self, name: str, link: Link, send: Callable[[], object]) -> None:
         """Call `send` in a turn of the agent whose commit stores the link, unless it exists."""
-        activation = self.activation
+        activation, link = self.activation, link._replace(path=self.paths.get(name))
 
         async def turn(_: object) -> None:
             await activation.state.settled()  # an earlier turn's outcome may have been unknown

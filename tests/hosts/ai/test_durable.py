@@ -8,6 +8,7 @@ import pytest
 import quorate
 import quorate.ai
 from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.agents.runs.unchanged import python_3_11, python_3_12
 from tests.hosts.ai.models import ASKED, PARROT
 
 CALLED = []
@@ -48,3 +49,32 @@ async def test_runs_and_tools_side_by_side_find_their_own_results_on_the_next_ho
         assert (len(ASKED), len(CALLED)) == (5 * times, 2 * times)
         assert not kept or len(set(CALLED)) == 2
         assert (await KEPT.run("outside")).output == "re outside"
+
+
+class Impatient(quorate.Agent):
+    @quorate.durable
+    async def work(self):
+        async def ask(text):
+            return (await KEPT.run(text)).output
+
+        said = await asyncio.gather(asyncio.wait_for(ask("a"), 60), ask("b"))
+        said += [await asyncio.wait_for(ask(text), 60) for text in "cd"]
+        await quorate.receive("end")
+        return [*said, await ask("e")]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"), [(python_3_11, python_3_12), (python_3_12, python_3_11)]
+)
+async def test_runs_inside_wait_for_find_their_results_on_another_python(
+    before, after, monkeypatch
+):
+    before(monkeypatch)
+    async with one_on_b(Impatient) as (cluster, desk):
+        run = await cluster.hosts["a"].runs.start(desk.work())
+        await pause(5)
+        after(monkeypatch)
+        await cluster.kill("b")
+        await run.send("end", retry=5)
+        assert await run == [f"re {text}" for text in "abcde"]
+        assert len(ASKED) == 5

@@ -27,6 +27,7 @@ SLEEP: Final = "sleep"
 WAIT: Final = "_wait"
 """The function that creates the future of `asyncio.wait`."""
 AS_COMPLETED: Final = "as_completed"
+WAIT_FOR: Final = "wait_for"
 FUTURES: Final = "fs"
 """The variable in which `WAIT` and `AS_COMPLETED` hold their argument."""
 GATHERED: Final = "_children"
@@ -41,7 +42,7 @@ COLLECTS: Final = "return_exceptions"
 """The variable that tells the callback of `gather` to collect errors as results."""
 EXPIRED_WAIT: Final = "_cancel_and_wait"
 """The function in which a `wait_for` without time waits for the task that it has cancelled."""
-WRAPPERS: Final = {"wait_for": "fut", EXPIRED_WAIT: "fut", "shield": "inner"}
+WRAPPERS: Final = {WAIT_FOR: "fut", EXPIRED_WAIT: "fut", "shield": "inner"}
 """The functions that wait for one other future, and the variable that holds it."""
 
 

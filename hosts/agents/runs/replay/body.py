@@ -121,6 +121,8 @@ class Body:
         """Names the first finished step that a replay has called with other arguments."""
         self._asked: set[str] = set()
         self._sections: Counter[str] = Counter()
+        self._section_paths: dict[str, list[int] | None] = {}
+        """The names of the sections so far, with their paths until their first steps."""
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
         self.sequencer.scheduler.on_task_error = self._on_task_error
@@ -232,6 +234,8 @@ class Body:
         request = self.sequencer.request("step", name)
         request.call, request.context = call, outside_context()
         request.reader = answer_reader(call.fn)
+        if path := self._section_paths.get(section := name.rsplit("/", 2)[0]):
+            request.path, self._section_paths[section] = path, None
         if call.undo is not None:
             self.undos[name] = call
         try:
@@ -269,6 +273,8 @@ class Body:
         except LimitExceeded as error:
             await self._refuse(error)
         last_step.set(request.name)
+        if strand is not None:
+            strand.lineage.last_result = request.name
         if row.error is not None:
             error = error_of(row.error)
             self._raised[id(error)] = error, row.number
@@ -339,11 +345,19 @@ class Body:
 
     @contextmanager
     def section(self, label: str) -> Generator[str, None, None]:
-        """Name a part of the body that names its steps by itself, the same in every execution."""
+        """Name a part of the body whose steps are `NAME/KIND/NUMBER`, alike in every execution."""
         before = last_step.get()
         name = f"{label}-{blake2b(before.encode(), digest_size=4).hexdigest()}" if before else label
         self._sections[name] += 1
         name += f".{self._sections[name]}" if self._sections[name] > 1 else ""
+        # `wait_for` hides its steps from `last_step` on Python 3.11, so prefer a recorded name.
+        strand = self.sequencer.scheduler.current
+        path = strand and strand.lineage.path(f"section {label}")
+        if path and (first_step := self.history.row_on(path)):
+            name = first_step.rsplit("/", 2)[0]
+        while name in self._section_paths:
+            name += "+"
+        self._section_paths[name] = path
         try:
             yield name
         finally:

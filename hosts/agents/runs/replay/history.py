@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from quorate.hosts.agents.runs.replay.requests import Request
@@ -86,6 +86,9 @@ class History:
         self._held: list[tuple[int, str]] = []
         """A heap of the floating results that are due."""
         self._places: dict[int, str] = {}
+        self._paths = {row.path[0]: name for name, row in self.rows.items() if row.path}
+        self.is_other_task: Callable[[int], bool] = lambda task_id: False
+        """See `BodyScheduler.is_other_task`."""
         self._alike: dict[tuple[str, str, str, float | None], deque[str]] = {}
         self._waits: dict[tuple[str, str], dict[str, StepRow]] = {}
         self._after: dict[str, set[str]] = {}
@@ -133,9 +136,39 @@ class History:
         if name in self._undone and name not in self._floating:
             heapq.heappush(self._redoing, (self._undone[name], name, request))
 
+    def _row_at(self, place: int, path: list[int] | None) -> str:
+        """Find the row of a wait by its place, or by its path if tasks have other IDs now."""
+        name = self._places.get(place, "")
+        row = self.rows.get(name)
+        if path is None or (row is not None and not self._is_of_other_wait(name, row, path)):
+            return name
+        return self.row_on(path)
+
+    def row_on(self, path: list[int]) -> str:
+        """Return the name of the unasked row with this path, unless it is another task's."""
+        name = self._paths.get(path[0], "")
+        row = self.unasked.get(name)
+        # The tasks of a library can shift paths, and so can a task that handled a retried failure.
+        if row is None or row.asked > self.position or (row.cleanup and row.number <= self.retried):
+            return ""
+        return name if row.path and not self.is_other_task(row.path[1]) else ""
+
+    def _is_of_other_wait(self, name: str, row: StepRow, path: list[int]) -> bool:
+        """Whether a wait only has this row's place because `wait_for` has changed."""
+        is_due = name in self.unasked and (self.raced or row.asked <= self.position)
+        return not is_due and (row.path[0] != path[0] if row.path else self._lacks_path(name, row))
+
+    def _lacks_path(self, name: str, row: StepRow) -> bool:
+        """Whether only its duration and `asked` identify a wait that an earlier release recorded.
+
+        Without real I/O, the same code makes that wait after the same result again.
+        """
+        is_wait = kind_of(name) not in ("step", "cancel") and row.asked >= 0
+        return is_wait and row.path is None and self.is_strict(row) and not self.raced
+
     def _row_of_wait(self, request: Request) -> str:
         """A wait's place shifts when code adds or removes tasks, so its duration counts too."""
-        name = self._places.get(request.origin.place, "")
+        name = self._row_at(request.origin.place, request.origin.path)
         row = self.rows.get(name)
         if row is None or (row.seconds == request.seconds and name in self.unasked):
             return name
@@ -148,9 +181,9 @@ class History:
             return alike[0]
         return name if row.code == self._code else ""  # or `adopt` decides, after the others
 
-    def had_time_left(self, place: int, before: str) -> bool | None:
+    def had_time_left(self, place: int, path: list[int], before: str) -> bool | None:
         """Return whether this timeout was set before its deadline, or None if that is not known."""
-        row = self.unasked.get(self._places.get(place, ""))
+        row = self.unasked.get(self._row_at(place, path))
         if row is not None and row.code == self._code:
             return row.seconds != 0
         if not self._ahead and self.position > self._last:
@@ -210,6 +243,10 @@ class History:
         if timed and request.seconds is None:
             return False
         same_point = row.before == request.origin.before or row.version < self._version
+        if self._lacks_path(name, row) and (name in self.missing or not row.ended):
+            # Of several equal waits, those that are cancelled before the row's turn drop out.
+            is_turn = name in self._postponed or not self._ahead
+            return is_turn and (row.seconds, row.asked) == (request.seconds, request.origin.asked)
         if name not in self._postponed:
             reached = name in self.missing if row.ended else not self._ahead
             # `retry()` can move a wait to another task, where it keeps its duration.
@@ -240,6 +277,9 @@ class History:
             self._ahead.popleft()
             if name in self.unasked:
                 self._postponed[name] = row
+                if self._lacks_path(name, row):  # `adopt` keeps it ahead of later results
+                    self.missing[name] = row
+                    return None
             elif floats:
                 heapq.heappush(self._held, (row.number, name))
             else:
@@ -268,7 +308,8 @@ class History:
         if row is None or not self.raced or not self.is_strict(row):
             return False
         other_args = bool(row.args and now.args) and row.args != now.args
-        return row.race != now.race or (other_args and row.io_order != now.io_order)
+        other_winners = row.race != now.race and (not row.winners or row.winners != now.winners)
+        return other_winners or (other_args and row.io_order != now.io_order)
 
     def objection(self, new: Iterable[Request]) -> tuple[dict[str, StepRow], str] | None:
         """Return the unasked rows that forbid the body to go on, and the reason.

@@ -37,6 +37,8 @@ class Request(asyncio.Future[StepRow]):
     """Whether it is a timeout whose deadline had passed when it was set."""
     io_count = 0
     """How often real I/O had woken the body when it asked."""
+    path: list[int] | None = None
+    """The path of the section whose first step it is."""
     strand_id = 0
     follows_io = False
     """Whether the task that asked has done real I/O."""

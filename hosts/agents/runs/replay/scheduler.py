@@ -100,7 +100,8 @@ class BodyScheduler:
         self._ready: list[ReadyCallback] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
-        self._strands: dict[BodyTask, None] = {}
+        self._strands: dict[int, BodyTask] = {}
+        """The unfinished tasks, by ID."""
         self._by_task: WeakKeyDictionary[Any, BodyTask] = WeakKeyDictionary()
         self._wrappers: WeakSet[Any] = WeakSet()
         """The futures of `internals.WRAPPERS` that wait for the body's own work."""
@@ -244,7 +245,7 @@ class BodyScheduler:
         if self._ready or self._held:
             return BlockedOn.OUTSIDE
         least = BlockedOn.UNKNOWN if self.has_plain_timers() else BlockedOn.INSIDE
-        return max([least, *(self._blocked(strand) for strand in self._strands)])
+        return max([least, *(self._blocked(strand) for strand in self._strands.values())])
 
     def _blocked(self, strand: BodyTask) -> BlockedOn:
         if strand.task is None or strand.task.done():
@@ -279,6 +280,11 @@ class BodyScheduler:
     def task_count(self) -> int:
         return len(self._strands)
 
+    def is_other_task(self, task_id: int) -> bool:
+        """Return whether an unfinished task has this ID, and it is not the current one."""
+        strand = self._strands.get(task_id)
+        return strand is not None and strand.lineage is not (self.current or strand).lineage
+
     def strand_of(self, task: object) -> BodyTask | None:
         if type(task) is StableHashTask:
             return task.strand if task.strand.belongs_to(self) else None
@@ -288,7 +294,7 @@ class BodyScheduler:
         """The task has ended."""
         if error is not None and not isinstance(error, StopIteration):
             self.on_task_error(strand, error)
-        self._strands.pop(strand, None)
+        self._strands.pop(strand.id, None)
         strand.task = strand.waits_on = None
         if strand.did_io:
             self.io_order = digest(f"{self.io_order} {strand.id}")
@@ -298,11 +304,14 @@ class BodyScheduler:
         mine = _owner.get() if context is None else context.get(_owner)
         if parent is None or mine is not self or self.closed or not asyncio.iscoroutine(coroutine):
             return self._plain_task(coroutine, options)
-        is_internal, unordered = inspect_caller(caller)
+        is_internal, helper = inspect_caller(caller)
         if is_internal:
             return self._plain_task(coroutine, {**options, "context": context or outside_context()})
+        is_wait_for = helper is not None and helper.f_code.co_name == internals.WAIT_FOR
+        unordered = None if is_wait_for else helper
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
-        strand = BodyTask(self, coroutine, parent, parent.place(f"task {name} {last_step.get()}"))
+        id_ = parent.place(f"task {name} {last_step.get()}")
+        strand = BodyTask(self, coroutine, parent, id_, parent.lineage if is_wait_for else None)
         strand.cleans_up |= sys.exception() is not None
         strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
@@ -321,7 +330,7 @@ class BodyScheduler:
                 self._by_task[task] = strand
         finally:
             self.starting = None
-        strand.task, self._strands[strand] = task, None
+        strand.task, self._strands[strand.id] = task, strand
         return task
 
     def _plain_task(self, coroutine: Any, options: dict[str, Any]) -> Any:

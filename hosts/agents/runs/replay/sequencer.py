@@ -62,6 +62,7 @@ class Sequencer:
         self._version, self._code = version, code
         self.failures = TaskFailures()
         self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
+        history.is_other_task = self.scheduler.is_other_task
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self.marks: dict[str, bytes | None] = {}
         """Rows that must be written, or with None erased, before new work starts."""
@@ -181,6 +182,8 @@ class Sequencer:
             cleanup=strand.cleans_up or sys.exception() is not None,
             seconds=request.seconds,
             checksum=checksum(call.args) if call and call.args else 0,
+            path=request.path if call else strand.lineage.path(f"{request.kind} {request.of}"),
+            winners=strand.winners,
         )
         if request.kind == "receive":
             self._receives.append(request)
@@ -201,7 +204,8 @@ class Sequencer:
         if strand is None:
             return seconds
         place = strand.next_place(_wait_key("timer", "", before))
-        had_time = self._history.had_time_left(place, before)
+        path = strand.lineage.path("timer ", peek=True)
+        had_time = self._history.had_time_left(place, path, before)
         has_time = seconds > 0 if had_time is None else had_time
         # asyncio creates the timer, so this cannot reach `_timer` as an argument.
         self._is_overdue = seconds <= 0

@@ -6,10 +6,11 @@ from functools import lru_cache
 from types import FrameType
 from typing import Final
 
-from quorate.hosts.agents.runs.replay.asyncio_internals import AS_COMPLETED
+from quorate.hosts.agents.runs.replay.asyncio_internals import AS_COMPLETED, WAIT_FOR
 
 _LOOPS: Final = (
     "asyncio.",
+    "opentelemetry.instrumentation.asyncio",
     "quorate.chaos.virtual.loop",
     "quorate.hosts.agents.runs.replay.wait_for",
 )
@@ -44,14 +45,14 @@ def inspect_caller(frame: FrameType | None) -> tuple[bool, FrameType | None]:
 
     Returns:
         Whether that is quorate itself, for example to send a message; and the frame of
-        `asyncio.as_completed`, if the call went through it.
+        `asyncio.as_completed` or `asyncio.wait_for`, if the call went through one.
     """
-    as_completed = None
+    helper = None
     while frame is not None:
         is_internal = _is_internal(frame.f_globals.get("__name__", ""))
         if is_internal is not None:
-            return is_internal, as_completed
-        if frame.f_code.co_name == AS_COMPLETED:
-            as_completed = frame
+            return is_internal, helper
+        if frame.f_code.co_name in (AS_COMPLETED, WAIT_FOR):
+            helper = helper or frame
         frame = frame.f_back
-    return False, as_completed
+    return False, helper

@@ -43,6 +43,29 @@ def _is_simple(value: Any) -> bool:
     return value is None or (type(value) in (int, bool) and value.bit_length() <= 64)
 
 
+class Lineage:
+    """Locates a task and its requests without the names of coroutines.
+
+    A task's ID includes those names, so it survives changes to other tasks and the varying tasks of
+    libraries. A lineage survives what the ID does not: renaming, wrapped coroutines, and another
+    Python. Only Python 3.11 creates a task in `wait_for`, so that task shares its caller's lineage.
+    """
+
+    def __init__(self, task_id: int, parent: Lineage | None) -> None:
+        self.task_id = task_id
+        self.id: int = task_id if parent is None else parent.path("task")[0]
+        self.last_result = ""
+        self._counts: dict[str, int] = {}
+
+    def path(self, what: str, *, peek: bool = False) -> list[int]:
+        """Return [digest, task ID] for the task's next request of this description."""
+        key = f"{what} {self.last_result}"
+        count = self._counts.get(key, 0) + 1
+        if not peek:
+            self._counts[key] = count
+        return [digest(f"{self.id} {count} {key}"), self.task_id]
+
+
 class Scheduler(Protocol):
     """What a strand needs of `BodyScheduler`."""
 
@@ -67,8 +90,8 @@ class BodyTask(Coroutine[Any, Any, Any]):
     """It was created while an exception was being handled."""
     waits_for_own_event = False
     """It does nothing but wait for an event that only the body can set."""
-    race = 0
-    """A digest of the tasks that `asyncio.wait` has reported as done."""
+    race = winners = 0
+    """Digests of the tasks that `asyncio.wait` has reported as done: by ID, and by lineage."""
     racers: tuple[asyncio.Future[Any], ...] = ()
     did_io = has_won = False
     is_abandoned = False
@@ -91,13 +114,15 @@ class BodyTask(Coroutine[Any, Any, Any]):
         coroutine: Coroutine[Any, Any, Any],
         parent: BodyTask | None,
         id_: int,
+        lineage: Lineage | None = None,
     ) -> None:
         self.coroutine, self.id = coroutine, id_
+        self.lineage = lineage or Lineage(id_, parent and parent.lineage)
         self.__qualname__ = getattr(coroutine, "__qualname__", "")
         self._scheduler = scheduler
         self._counts: dict[str, int] = {}
         if parent is not None:
-            self.cleans_up, self.race = parent.cleans_up, parent.race
+            self.cleans_up, self.race, self.winners = parent.cleans_up, parent.race, parent.winners
 
     def belongs_to(self, scheduler: Scheduler) -> bool:
         return self._scheduler is scheduler
@@ -154,6 +179,7 @@ class BodyTask(Coroutine[Any, Any, Any]):
             if strand is not None and not strand.has_won:
                 strand.has_won = True
                 self.race = (self.race + strand.id) & DIGEST_MASK
+                self.winners = (self.winners + strand.lineage.id) & DIGEST_MASK
         self.racers = ()
 
     def close(self) -> None:
