@@ -33,7 +33,7 @@ from quorate.core.errors import (
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.steps import current_run, patched, step
+from quorate.hosts.agents.runs.steps import StepCall, current_run, patched, step
 from quorate.hosts.ai import durable_backend, files
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import Approvals
@@ -317,10 +317,10 @@ class Chat(Agent):
         ahead, version = await step(
             "line up", self._line_up, _this_run(), text[:SHOWN_CHARS], chars, files_bytes
         )
-        if ahead:
-            version = await step(
-                "wait", lambda: self._version_behind(ahead, files_bytes), retry=AGAIN
-            )
+        if ahead and (body := current_run.get()) is not None:
+            # It only waits for other runs, so it must not keep the chat on a host that stops.
+            wait = StepCall(lambda: self._version_behind(ahead, files_bytes), is_internal=True)
+            version = await body.step("wait", wait._replace(retry=AGAIN))
         return await self._transcript.read(version)
 
     async def _context(

@@ -258,7 +258,9 @@ class LocalRuns(Deliveries):
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
         rows = self._group.machine.kv_rows(f"{record.name}*", OPEN_RUNS)
-        return {agent_and_id(row.key)[1]: codec.loads(row.value) for row in rows}
+        # Runs that a move has held back must begin in the order in which they were started.
+        in_order = sorted(rows, key=lambda row: row.create_revision)
+        return {agent_and_id(row.key)[1]: codec.loads(row.value) for row in in_order}
 
     def _due(self, name: str, key: Key) -> int | None:
         record = self._group.machine.kv_get(open_key(name, str(key)), OPEN_RUNS)

@@ -46,7 +46,7 @@ class StepCall(NamedTuple):
     undo: Callable[[Any], object] | None = None
     undo_retry: Retry | None = None
     is_internal: bool = False
-    """Whether it records a child run or a job, and runs no user code."""
+    """Whether it only records or awaits a run or a job, and runs no user code."""
 
 
 class Steps(Protocol):
