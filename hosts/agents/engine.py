@@ -15,9 +15,9 @@ from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
 from quorate.hosts.agents.components import AgentComponents
 from quorate.hosts.agents.health.watchdog import LoopStall, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
-from quorate.hosts.agents.migration.shutdown import AgentShutdown
 from quorate.hosts.agents.runs.concurrency_keys import PLACES
 from quorate.hosts.agents.runs.rows import RUNS
+from quorate.hosts.agents.shutdown import AgentShutdown
 from quorate.hosts.model.classes import ANY
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.log_context import label_log_records

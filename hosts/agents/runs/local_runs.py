@@ -39,6 +39,7 @@ from quorate.hosts.agents.runs.rows import (
     waking,
 )
 from quorate.hosts.agents.runs.step_gate import StepGate
+from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
 from quorate.hosts.model.turn import current_turn
@@ -82,7 +83,7 @@ class LocalRuns(Deliveries):
     ) -> None:
         super().__init__(context, this_host)
         self._method_of = method_of
-        self.gate = StepGate(context.group)
+        self.gate = StepGate[RunningStep, StepRunner](context.group)
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
         self._of: dict[Activation, dict[str, RunExecution]] = {}

@@ -11,20 +11,23 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from quorate.hosts.agents.runs.rows import RUNS, read_run
-from quorate.hosts.agents.runs.steps import current_step
 from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
-    from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 
 Wake = Callable[[], object]
+Step = TypeVar("Step")
+Runner = TypeVar("Runner")
+step_owner: ContextVar[Any] = ContextVar("quorate_step_owner", default=None)
+"""Set while a step runs user code: the activation of its agent."""
 
 
-class StepGate:
+class StepGate(Generic[Step, Runner]):
     """Decides whether the runs of one host may start steps."""
 
     def __init__(self, group: Group) -> None:
@@ -33,7 +36,7 @@ class StepGate:
         """Whether the host is stopping, which holds back the steps of all its agents."""
         self.is_hurried = False
         """Whether the shutdown was told to wait no longer."""
-        self.running: dict[str, dict[RunningStep, StepRunner]] = {}
+        self.running: dict[str, dict[Step, Runner]] = {}
         """The running steps, by agent."""
         self._moving: Counter[str] = Counter()
         self._awaited_by: dict[str, list[str]] = {}
@@ -66,11 +69,11 @@ class StepGate:
                 run_id = parent[0]
         return False
 
-    def enter(self, agent: str, step: RunningStep, runner: StepRunner) -> None:
+    def enter(self, agent: str, step: Step, runner: Runner) -> None:
         """Record that a step is running."""
         self.running.setdefault(agent, {})[step] = runner
 
-    def leave(self, agent: str, step: RunningStep) -> None:
+    def leave(self, agent: str, step: Step) -> None:
         """Record that a step is not running, whether or not it was."""
         steps = self.running.get(agent)
         if steps and steps.pop(step, None) and not steps:
@@ -127,12 +130,8 @@ class StepGate:
 @contextmanager
 def waiting_for(run_id: str) -> Generator[None]:
     """Let a run pass the gate while the calling step or turn, if there is one, waits for it."""
-    step, turn = current_step.get(), current_turn.get()
-    activation: Any = None
-    if turn is not None:
-        activation = turn.activation
-    elif step is not None and not step[1].call.is_internal:
-        activation = step[0].activation
+    turn = current_turn.get()
+    activation: Any = step_owner.get() if turn is None else turn.activation
     if activation is None:
         yield
         return

@@ -19,12 +19,13 @@ from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure
 from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
-from quorate.hosts.agents.runs.call_scopes import StepScope
+from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
 from quorate.hosts.agents.runs.result_metadata import note_of
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
-from quorate.hosts.agents.runs.steps import StepCall, current_run, current_step, current_voice
+from quorate.hosts.agents.runs.step_gate import StepGate, step_owner
+from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
 from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.call_user_code import Outcome, call_in_task, call_in_thread, call_on_loop
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.agents.runs.journal import Journal
-    from quorate.hosts.agents.runs.step_gate import StepGate
 
 T = TypeVar("T")
 AGAIN_S: Final = 0.1
@@ -126,7 +126,7 @@ class StepRunner:
         self.pieces = RunOutput(self._context.group.machine, journal)
         self.children = Children(activation, journal)
         self._watched = activation.host.crashes.watched
-        self._gate: StepGate = activation.host.services.runs.gate
+        self._gate: StepGate[RunningStep, StepRunner] = activation.host.services.runs.gate
         self.suspect = False
         """Whether a step that starts now may have been running when the last host crashed."""
         self.has_started = False
@@ -299,6 +299,7 @@ class StepRunner:
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
+            step_owner.set(None if job.call.is_internal else self._activation),
         )
         on_loop = stop is None or needs_loop(fn, args)
         job.in_thread, job.stop = undo is not None and not on_loop, stop or job.stop

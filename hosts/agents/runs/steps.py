@@ -27,10 +27,7 @@ from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import TypeForm, V, check_type
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.children import Children
-    from quorate.hosts.agents.runs.output import EventChannel, StepOutput
-    from quorate.hosts.agents.runs.step_runner import RunningStep
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.runs.output import EventChannel
 
 R = TypeVar("R")
 Ts = TypeVarTuple("Ts")
@@ -77,10 +74,6 @@ current_voice: ContextVar[Callable[[object], Awaitable[None]] | None] = ContextV
     "quorate_voice", default=None
 )
 """Set while a step runs. It receives the items that the step emits."""
-current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] | None] = ContextVar(
-    "quorate_step", default=None
-)
-"""Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
 last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
 """The last step whose result this task, or its parent task, received."""
 
