@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -20,12 +21,13 @@ from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
-from quorate.hosts.agents.runs.steps import StepCall, current_run, current_step
+from quorate.hosts.agents.runs.steps import StepCall, current_run
 from quorate.hosts.model.durable import fitting_id
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.group.idempotency import WriteKeywords
+    from quorate.hosts.agents.runs.output import StepOutput
     from quorate.hosts.agents.runs.replay.history import History
     from quorate.hosts.agents.runs.replay.sequencer import Sequencer
 
@@ -51,6 +53,12 @@ class Body(Protocol):
     async def step(self, name: str, call: StepCall, /) -> Any: ...
     def is_recorded(self, name: str, /) -> bool: ...
     def warn_of_arguments(self, name: str, /) -> None: ...
+
+
+current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] | None] = ContextVar(
+    "quorate_step", default=None
+)
+"""Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
 
 
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"

@@ -17,10 +17,11 @@ from quorate.hosts.agents.runs.call_scopes import (
     StepScope,
     content_of,
     current_scope,
+    current_step,
 )
 from quorate.hosts.agents.runs.children import Child
 from quorate.hosts.agents.runs.result_metadata import read_result
-from quorate.hosts.agents.runs.steps import current_run, current_step
+from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
