@@ -299,8 +299,8 @@ class AgentEngine:
     async def leave(self, timeout_s: float, handlers: asyncio.Task[None]) -> None:
         """Move this host's agents or finish their work. See `AgentShutdown.run`."""
         if not self._stopped:
-            await self.shutdown.run(timeout_s, handlers)
             self.parts.activations.is_stopping = True
+            await self.shutdown.run(timeout_s, handlers)
             await self.parts.ownership.leave(OWNERS_LEAVE_S)
 
     def hurry(self) -> None:

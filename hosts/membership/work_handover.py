@@ -20,6 +20,7 @@ from quorate.hosts.runtime.runtime import Runtime
 HAND_OVER: Final = "work.hand_over"
 STAY: Final = "work.stay"
 STAY_TIMEOUT_S: Final = 5.0
+WATCH_S: Final = 0.5
 
 
 class WorkHandOver:
@@ -28,9 +29,8 @@ class WorkHandOver:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._tasks = TaskSet(runtime.group.own_loop, "hand over work")
-        self._stay = NO_TIMER
-        self.is_final = False
-        """Whether the host is stopping or has left, so that it must not take work again."""
+        self._timer = NO_TIMER
+        self._is_closed = False
         runtime.group.requests.handle(HAND_OVER, self._on_request)
         runtime.group.requests.handle(STAY, lambda _, __, reply: reply(self.stay()))
 
@@ -43,12 +43,17 @@ class WorkHandOver:
     def stay(self) -> None:
         """Take work again, because the removal was abandoned."""
         runtime = self._runtime
-        self._stay.cancel()
-        if runtime.reporter.expects_removal and not (self.is_final or runtime.group.is_removed()):
+        if runtime.reporter.expects_removal and not (self._is_closed or runtime.group.is_removed()):
+            self._timer.cancel()
             runtime.reporter.expects_removal = False
             runtime.queues.workers.resume()
             runtime.topics.resume()
             runtime.agents.shutdown.stay()
+
+    def close(self) -> None:
+        """Never take work again, because the host is stopping or has left."""
+        self._is_closed = True
+        self._timer.cancel()
 
     async def before_removing(self, host_id: str, work_s: float, removal_s: float) -> None:
         """Ask a host to hand over its work. A host that is down or too old is skipped."""
@@ -68,9 +73,20 @@ class WorkHandOver:
 
     def _on_request(self, peer: str, args: list[Any], reply: Reply) -> None:
         work_s, removal_s = map(float, args)
-        self._stay.cancel()
-        self._stay = self._runtime.loop.call_later(removal_s, self.stay)
+        self._watch_removal(self._runtime.clock.monotonic() + removal_s)
         self._tasks.spawn(answer(self._run_within(work_s), reply))
+
+    def _watch_removal(self, until: float) -> None:
+        """Take work again if this host is a member at `until`, or again after its removal."""
+        runtime = self._runtime
+        self._timer.cancel()
+        if runtime.group.is_removed():
+            until = 0.0
+        elif runtime.clock.monotonic() >= until:
+            self.stay()
+            return
+        if not self._is_closed:
+            self._timer = runtime.loop.call_later(WATCH_S, self._watch_removal, until)
 
     async def _run_within(self, timeout_s: float) -> None:
         # Handlers must be handed back while this host is a member, whatever their grace period.

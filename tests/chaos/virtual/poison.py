@@ -20,8 +20,8 @@ class Farm:
 
     current: Farm
 
-    def __init__(self, hosts, poison=(), *, freezes=False, cls=None, seed=0):
-        self.world = World(f"crashes {seed}", hosts)
+    def __init__(self, hosts, poison=(), *, freezes=False, cls=None, seed=0, **settings):
+        self.world = World(f"crashes {seed}", hosts, **settings)
         self.poison, self.freezes, self.cls = set(poison), freezes, cls or Worker
         self.takes_s = {}
         self.started, self.done, self.crashed = Counter(), Counter(), Counter()

@@ -31,7 +31,8 @@ STARTS = {
 
 class Scene(Farm):
     def __init__(self, kind, failure):
-        super().__init__(3, cls=Worker)
+        # A longer drain would wait until the attempt has timed out, which counts.
+        super().__init__(3, cls=Worker, drain_timeout_s=2)
         self.kind, self.failure, self.starts, self.is_mended = kind, failure, [], False
         self.is_armed = kind != "child"  # a supervisor's first start is not retried
         self.a, self.b, self.c = self.world.machines.values()

@@ -195,7 +195,7 @@ async def test_a_message_costs_one_commit_and_mistakes_are_refused(cluster, a, b
             await call()
 
 
-async def does_nothing(self):
+async def does_nothing(self, grace_s):
     return None
 
 

@@ -58,7 +58,7 @@ def test_copies_are_bounded(monkeypatch):
 
 @pytest.mark.parametrize(
     ("work_s", "expected"),
-    [(3, ["start", "done", "end"]), (15, ["start", "end", "start", "done", "end"])],
+    [(15, ["start", "done", "end"]), (35, ["start", "end", "start", "done", "end"])],
 )
 @pytest.mark.runner(run=run_on_hosts)
 async def test_a_shutdown_waits_for_a_handler_and_then_cancels_it(
@@ -78,7 +78,7 @@ async def test_a_shutdown_waits_for_a_handler_and_then_cancels_it(
     await publish(a.topic("t"), ["slow"])
     first = asyncio.ensure_future(watch(b, retry=1).work(handle))
     await pause(1)
-    await asyncio.gather(cluster.stop_host(b), run_for(30, watch(c, retry=1).work(handle)))
+    await asyncio.gather(cluster.stop_host(b), run_for(70, watch(c, retry=1).work(handle)))
     assert isinstance(first.exception(), quorate.Stopped)
     assert events == expected
     assert await dead(a) == [] and not rows.under(a.machine, rows.CLAIM)

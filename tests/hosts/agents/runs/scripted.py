@@ -87,14 +87,16 @@ class Stage:
         await pause(wait_s)
 
     async def replay(self, body=None, wait_s=2.0):
-        """Have the run executed from its start again; with `body`, by other code."""
+        """Interrupt the run and have it executed from its start; with `body`, by other code."""
         CODE["body"] = body or CODE["body"]
         hosts = sorted(self.cluster.hosts)
         if len(hosts) == 1:
+            await self.host.stop(hand_over=False)
             (await self.cluster.restart("a")).agents.register(Scripted)
             await self.host.agents.ready()
         else:
             here = (await self.host.agents.whereis("one")).host
+            self.cluster.hosts[here].runtime.agents.hurry()  # the move waits for no step
             await self.host.agents.move("one", hosts[hosts.index(here) - 1])
         await pause(wait_s)
 
