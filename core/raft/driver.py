@@ -35,6 +35,8 @@ from quorate.core.raft.state_adapter import StateAdapter
 
 STORAGE_RETRY_S = 0.5
 SNAPSHOT_CHECK_S = 1.0
+APPLY_MAX_S: Final = 0.02
+"""A host that catches up after a restart yields to the event loop after this long."""
 HOUSEKEEP_S = 0.01
 BUSY_TURN_S = 0.1
 """The longest time between turns while reads, a flush or unsaved state are pending."""
@@ -336,13 +338,13 @@ class RaftDriver:
         last = min(node.commit_index, journal.durable_last)
         first = node.applied_index + 1
         if first <= last and self._installing is None and not state.overloaded:
-            writes = 0
+            writes, until = 0, self._clock.monotonic() + APPLY_MAX_S
             for command, index, term in journal.entries(first, last, self.settings.apply_bytes_max):
                 results = state.apply(index, term, batches_of(command))
                 node.on_applied(index)
                 writes += state.entry_writes if index < last else 0  # no limit matters after it
                 self._hooks.on_applied(index, term, results)
-                if writes >= self.settings.apply_writes_max:
+                if writes >= self.settings.apply_writes_max or self._clock.monotonic() > until:
                     break
             if node.applied_index < last:
                 self.wake()
