@@ -35,7 +35,7 @@ from quorate.core.raft.state_adapter import StateAdapter
 
 STORAGE_RETRY_S = 0.5
 SNAPSHOT_CHECK_S = 1.0
-APPLY_MAX_S: Final = 0.02
+APPLY_MAX_S = 0.02
 """A host that catches up after a restart yields to the event loop after this long."""
 HOUSEKEEP_S = 0.01
 BUSY_TURN_S = 0.1
