@@ -84,6 +84,7 @@ class _Program:
         try:
             return await main
         finally:
+            self._main = None  # a cancellation would now end the shutdown
             await _stop_hosts()
             await end_tasks(asyncio.all_tasks(), TASKS_S)
             if self.is_signalled:
@@ -112,14 +113,15 @@ class _Program:
             signal.signal(signal.SIGTERM, before)
 
     def _begin_shutdown(self) -> None:
-        if self._main is not None and not self._main.done():
-            self._shutdown = start_task(asyncio.get_running_loop(), self._shut_down(self._main))
+        if self._main is not None:
+            self._shutdown = start_task(asyncio.get_running_loop(), self._shut_down())
 
-    async def _shut_down(self, main: asyncio.Task[Any]) -> None:
+    async def _shut_down(self) -> None:
         """Stop the hosts and then the process, even if `main` ignores its cancellation."""
         with on_stop_signal(_hurry):
             await _drain_handlers()  # cancelling `main` would interrupt the handlers of `work()`
-            main.cancel()
+            if self._main is not None:
+                self._main.cancel()
             await asyncio.sleep(MAIN_S)
             await _stop_hosts()
         self._end_within(MAIN_S, 0)

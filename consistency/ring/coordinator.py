@@ -181,6 +181,10 @@ class RingCoordinator:
         self.on_heard(host)
         self._reports[host], self._holders[host] = report, holders
 
+    def has_report(self, host: str) -> bool:
+        """Return whether a host has reported to this leader."""
+        return host in self._holders
+
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the last member with a shard that moved on without its data."""
         return any(

@@ -23,8 +23,8 @@ CODINGS = ("identity", "gzip", "x-gzip", "deflate")
 
 HOST: web.AppKey[Host] = web.AppKey("host")
 SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
-OPERATION_TIMEOUT_S: web.RequestKey[float | None] = web.RequestKey("operation_timeout_s")
 """How much of the request's timeout was used before its handler started."""
+OPERATION_TIMEOUT_S: web.RequestKey[float | None] = web.RequestKey("operation_timeout_s")
 
 
 def timeout_s(request: web.Request) -> float:

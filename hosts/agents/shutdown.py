@@ -43,12 +43,13 @@ class AgentShutdown:
             timeout_s: How long running work may take.
             handlers: Ends when the host's clients, jobs and topic handlers have finished.
         """
-        if self._why_agents_stay():
-            await handlers  # they may wait for runs, which no other host would continue
         until = self._now() + timeout_s
-        self._gate.is_closed = True
         await self.move(timeout_s)
-        await handlers
+        has_time = self._now() < until
+        await handlers  # first, because they may wait for runs that no other host continues
+        if has_time:
+            until = self._now() + timeout_s
+        self._gate.is_closed = True
         await self._wait_while(lambda: bool(self._gate.running), until)
         tells = self.parts.calls.guaranteed  # they wait in this host's memory
         await self._wait_while(lambda: bool(tells.statistics()["unacknowledged"]), until)
@@ -64,18 +65,23 @@ class AgentShutdown:
         why = ""
         try:
             while not drain.done() and not (why := self._why_agents_stay()):
+                await asyncio.wait([drain], timeout=POLL_S)
+                if len(self.parts.drain.stranded) >= self._remaining() > 0:
+                    why = "no other host can run them"
+                    break
                 if self._gate.is_hurried:
                     why = "the shutdown was told not to wait"
                     await asyncio.wait([drain], timeout=HAND_OVER_S)
                     break
-                await asyncio.wait([drain], timeout=POLL_S)
         finally:
             drain.cancel()
             (end,) = await asyncio.gather(drain, return_exceptions=True)
-        remaining = self.context.group.machine.agents_on_count(self.parts.lease.lease)
-        if remaining and not isinstance(end, int):
+        if self._remaining() and not isinstance(end, int):
             cause = why if isinstance(end, asyncio.CancelledError) else end
             self.context.on_problem(f"not all agents could be moved: {cause}")
+
+    def _remaining(self) -> int:
+        return self.context.group.machine.agents_on_count(self.parts.lease.lease)
 
     def stay(self) -> None:
         """Take agents again after `move`."""

@@ -212,7 +212,7 @@ class Members(PublicApi):
                 are lost, including the eventual state of agents. If the remaining voters would lack
                 a reachable majority, also demote as many unreachable voters as necessary. Until
                 they have caught up, strong writes are on fewer disks and are lost with those disks.
-            timeout: Seconds to wait, 60 by default.
+            timeout: Seconds to wait. The default is 60, or twice `drain_timeout_s` if that is more.
             request_id: Makes the call idempotent. A repeated call does not remove a host that was
                 added again in the meantime.
             retry: The number of attempts, or a `Retry` policy. By default there is one attempt.
@@ -237,7 +237,8 @@ class Members(PublicApi):
             if present is not None and was[0] in ("", present.folder):
                 await self._remove(host_id, left_s, force=force)
 
-        seconds = REMOVE_TIMEOUT_S if timeout is None else timeout
+        default_s = max(REMOVE_TIMEOUT_S, 2 * self._runtime.settings.drain_timeout_s)
+        seconds = default_s if timeout is None else timeout
         await self._again(attempt, {"timeout": seconds, "request_id": request_id, "retry": retry})
 
     async def _remove(self, host_id: str, timeout_s: float, *, force: bool) -> None:
@@ -477,6 +478,9 @@ class Members(PublicApi):
         change = Change(kind, str(host_id), str(address), role, force=bool(force))
         # Checked here, because the leader also knows of the removals that other callers have made.
         is_guarded = kind == "remove" and not force and self._group.leads
+        if is_guarded and self._runtime.stores.awaits_reports(change.id):
+            reply(NotCommitted(f"the leader does not know yet which keys only {change.id!r} has"))
+            return
         if is_guarded and self._runtime.stores.has_last_copy(change.id):
             reply(
                 MembershipRefused(

@@ -14,7 +14,7 @@ from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
-from quorate.hosts.agents.migration.quiesce import STREAMS_SHARE
+from quorate.hosts.agents.migration.quiesce import work_time_s
 from quorate.hosts.runtime.runtime import Runtime
 
 HAND_OVER: Final = "work.hand_over"
@@ -57,8 +57,12 @@ class WorkHandOver:
 
     async def before_removing(self, host_id: str, work_s: float, removal_s: float) -> None:
         """Ask a host to hand over its work. A host that is down or too old is skipped."""
+        runtime = self._runtime
+        voters = [voter for voter in runtime.configuration.voters if voter != host_id]
+        if 2 * sum(map(self._reaches, voters)) <= len(voters):
+            return  # the leader will refuse the removal
         # `Host.leave` has handed over its work already.
-        if host_id != self._runtime.host_id or not self._runtime.reporter.expects_removal:
+        if host_id != runtime.host_id or not runtime.reporter.expects_removal:
             await self._ask(host_id, HAND_OVER, [work_s, removal_s], work_s)
 
     def after_failed_removal(self, host_id: str) -> None:
@@ -66,10 +70,12 @@ class WorkHandOver:
         self._tasks.spawn(self._ask(host_id, STAY, [], STAY_TIMEOUT_S))
 
     async def _ask(self, host_id: str, method: str, args: list[float], timeout_s: float) -> None:
-        runtime = self._runtime
-        if host_id == runtime.host_id or runtime.relay.is_up(host_id):
+        if self._reaches(host_id):
             with suppress(QuorateError):
-                await runtime.group.requests.ask(host_id, method, args, timeout_s)
+                await self._runtime.group.requests.ask(host_id, method, args, timeout_s)
+
+    def _reaches(self, host_id: str) -> bool:
+        return host_id == self._runtime.host_id or self._runtime.relay.is_up(host_id)
 
     def _on_request(self, peer: str, args: list[Any], reply: Reply) -> None:
         work_s, removal_s = map(float, args)
@@ -91,7 +97,7 @@ class WorkHandOver:
     async def _run_within(self, timeout_s: float) -> None:
         # Handlers must be handed back while this host is a member, whatever their grace period.
         runtime = self._runtime
-        timer = runtime.loop.call_later(STREAMS_SHARE * timeout_s, runtime.interrupt_handlers)
+        timer = runtime.loop.call_later(work_time_s(timeout_s), runtime.interrupt_handlers)
         try:
             await self.run(timeout_s)
         finally:

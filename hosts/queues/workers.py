@@ -408,6 +408,9 @@ class Workers:
         until = loop.time() + self.grace_s + REPORT_S
         for worker in self._running:
             worker.stop()
+        # The program can still end its jobs of `take()` while the handlers finish.
+        if slots := [task for worker in self._running for task in worker.tasks]:
+            await asyncio.wait(slots, timeout=until - loop.time())
         for key in list(self._held):
             self.on_settled(*key, "release")
             self.spawn(self.report(*key, ("release", 0)))

@@ -93,7 +93,7 @@ class StallMonitor:
             connected = filter(host.mesh.is_up, self._listeners())
             if any(host.mesh.about(peer).get("folder") not in _local for peer in connected):
                 process.start(host.settings.standstill_max_s)
-        if process.is_started:
+        if process.is_ready():
             process.pulse(self._heartbeat())
 
     # --- also called from the heartbeat thread during a stall -------------------------------------

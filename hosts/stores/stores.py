@@ -342,6 +342,15 @@ class Stores(StoreNotifier):
         departure = former_owners.departures(self._host.group).get(host)
         return departure is not None and departure.folder == self._folder_of(host) != ""
 
+    def awaits_reports(self, member: str) -> bool:
+        """Return whether a new leader cannot tell yet if an absent `member` has a last copy."""
+        host = self._host
+        if self._open is None or host.mesh.is_up(member):
+            return False
+        reporting = [host.host_id, *filter(host.mesh.is_up, host.configuration.ids)]
+        has_left_ring = member in former_owners.departures(host.group)
+        return has_left_ring and not all(map(self._open.coordinator.has_report, reporting))
+
     def has_last_copy(self, member: str) -> bool:
         """Return whether removing `member` would discard keys. Only the leader knows all cases."""
         self.refresh()

@@ -45,6 +45,12 @@ async def main():
     async with make_host() as host:
         await (await start_work(host))
 
+async def return_early():
+    host = make_host()
+    await host.start()
+    workers = await start_work(host)
+    await asyncio.sleep(seconds / 2)
+
 async def serve():
     # As in a web server, whose own handler only ends the lifespan.
     stopping = asyncio.Event()
@@ -56,11 +62,14 @@ async def serve():
     await workers
     assert signal.getsignal(signal.SIGTERM) == handler
 
-quorate.run(main()) if runner == "quorate.run" else asyncio.run(serve())
+if runner == "lifespan":
+    asyncio.run(serve())
+else:
+    quorate.run(main() if runner == "quorate.run" else return_early())
 """
 
 
-@pytest.fixture(params=["quorate.run", "lifespan"])
+@pytest.fixture(params=["quorate.run", "quorate.run, main returns", "lifespan"])
 def start(request, tmp_path):
     processes = []
 

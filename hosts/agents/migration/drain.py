@@ -51,9 +51,12 @@ class Drain:
     def __post_init__(self) -> None:
         self._group = self.context.group
         self._now = self.context.group.clock.monotonic
+        self.stranded: set[str] = set()
+        """The agents for which the present drain has found no other host."""
 
     async def run(self, until: float) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
+        self.stranded.clear()
         await self.lease.tell(max(0.1, until - self._now()))
         busy: dict[str, asyncio.Task[tuple[int, str]]] = {}
         """Agents that leave when their steps, streams and shared turns have ended."""
@@ -73,6 +76,7 @@ class Drain:
                     f"{len(records)} agents are still on host {self.context.host_id!r}: "
                     f"{problem or 'the deadline passed'}"
                 )
+            self.stranded &= {record.name for record in records}
             names = [record.name for record in records if record.name not in busy]
             idle = [name for name in names if not self._move_if_busy(name, until, busy)]
             # An agent may become busy while those before it move.
@@ -115,7 +119,9 @@ class Drain:
         if left_s <= 0 or record is None or not self.lease.covers(record):
             return 0, ""
         try:
+            self.stranded.add(name)
             to = self.candidates.choose_for(record).id
+            self.stranded.remove(name)
             timeout_s = min(longest_s, max(0.05, left_s))
             await self.move(name, to, timeout=timeout_s, interrupts=left_s <= longest_s)
         except QuorateError as error:

@@ -25,12 +25,17 @@ if TYPE_CHECKING:
 STREAMS_SHARE: Final = 0.8
 """The fraction of a move's timeout for which the agent's streams and shared turns may continue."""
 HAND_OVER_S: Final = 2.0
-"""Running steps get the same share, or all of the timeout except this much if that is more."""
+"""The time that a move or a removal reserves for the handover after the running work."""
 PAUSE_S: Final = 10.0
 """The longest time for which a move delays a message while it waits for shared turns."""
 PAUSE_MIN_S: Final = 0.05
 """Quick shared turns get this long to finish, however urgent the waiting messages are."""
 CHECKPOINT_BYTES_MAX: Final = 8 * 1024 * 1024
+
+
+def work_time_s(timeout_s: float) -> float:
+    """Return how much of a timeout running steps and handlers may use."""
+    return max(STREAMS_SHARE * timeout_s, timeout_s - HAND_OVER_S)
 
 
 async def wait_streams(activation: Activation, until: float) -> None:

@@ -37,11 +37,11 @@ from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
-    HAND_OVER_S,
     STREAMS_SHARE,
     checkpoint_of,
     stand_still,
     wait_streams,
+    work_time_s,
 )
 from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
 from quorate.hosts.model.classes import CHOICES
@@ -205,16 +205,9 @@ class MigrationSource:
         *,
         interrupts: bool,
     ) -> Location:
-        name, gate = record.name, self.runs.gate
         await self._find_host(record, to, until)
-        left_s = until - self._now()
-        streams_until = self._now() + STREAMS_SHARE * left_s
-        with gate.moving(name):
-            await gate.wait_finished(name, max(STREAMS_SHARE * left_s, left_s - HAND_OVER_S))
-            self._check_steps(name, interrupts=interrupts)
-            return await self._hand_over(
-                record, to, strategy, until, streams_until, interrupts=interrupts
-            )
+        with self.runs.gate.moving(record.name):
+            return await self._hand_over(record, to, strategy, until, interrupts=interrupts)
 
     def _check_steps(self, name: str, *, interrupts: bool) -> None:
         if name in self.runs.gate.running and not interrupts:
@@ -226,11 +219,14 @@ class MigrationSource:
         to: str,
         strategy: str | None,
         until: float,
-        streams_until: float,
         *,
         interrupts: bool,
     ) -> Location:
-        name = record.name
+        name, gate, left_s = record.name, self.runs.gate, until - self._now()
+        streams_until = self._now() + STREAMS_SHARE * left_s
+        steps_until = self._now() + work_time_s(left_s)
+        await gate.wait_finished(name, steps_until)
+        self._check_steps(name, interrupts=interrupts)
         row = await self._find_host(record, to, until)
         activation = self.activations.live.get(name)
         if activation is not None and activation.status is Status.STARTING:
@@ -254,16 +250,22 @@ class MigrationSource:
                 token = await activation.state.token()
                 await self._ask(to, COVER, [token], until)
             self.on_step(name, "covered")
-            if activation is not None:
+            while activation is not None:
                 await stand_still(
                     activation, until, streams_until=streams_until, interrupts=interrupts
                 )
+                if not gate.delays(name, steps_until):
+                    break
+                # A turn awaited a run, which has therefore started another step.
+                activation.become(LifecycleEvent.STAYS)
+                activation.resume()
+                await gate.wait_finished(name, steps_until)
             self.on_step(name, "quiesced")
             checkpoint = await checkpoint_of(activation, how)
             self.on_step(name, "checkpointed")
             await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
             await self.carry(name, record.life, to, until)
-            self._check_steps(name, interrupts=interrupts)  # those of a run that a turn awaited
+            self._check_steps(name, interrupts=interrupts)
             await self.runs.interrupt([name], f"its agent had to move to host {to!r}")
             self.on_step(name, "prepared")
             if activation is not None:

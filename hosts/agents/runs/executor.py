@@ -61,6 +61,10 @@ class _Slot:
         self.row: StepRow | None = None
 
 
+def _has_timeout(waits: Waits) -> bool:
+    return any(wait.request.kind == "timer" and not wait.request.is_sleep for wait in waits.open)
+
+
 class LiveExecutor:
     """Implements `replay.interface.Executor` on the host of the run's agent."""
 
@@ -70,6 +74,7 @@ class LiveExecutor:
         self._activation, self._journal, self._work = activation, journal, work
         self._loop = activation.host.context.loop
         self._waits = Waits(activation.host.context, journal, lambda: self.sequencer.wake())
+        work.has_timeout = partial(_has_timeout, self._waits)
         self._slots: deque[_Slot] = deque()
         self._jobs: dict[RunningStep, asyncio.Task[None] | None] = {}
         self._numbered: dict[Request, _Slot] = {}

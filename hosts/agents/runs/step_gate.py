@@ -2,7 +2,8 @@
 
 A step runs from the start of an attempt until its result or its failure is committed. Steps that
 only record a child run or a job are not tracked, because the next host continues them without a
-repeat. A run that running work waits for is not held back, or that work could never finish.
+repeat. A run that running work waits for is not held back, or that work could never finish. Nor is
+a run inside a timeout, for as long as an earlier step keeps its agent here anyway.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ class StepGate(Generic[Step, Runner]):
         """Whether the shutdown was told to wait no longer."""
         self.running: dict[str, dict[Step, Runner]] = {}
         """The running steps, by agent."""
+        self._late: set[Step] = set()
+        """The running steps that began although their agent was leaving."""
         self._moving: Counter[str] = Counter()
         self._awaited_by: dict[str, list[str]] = {}
         """Run ID -> the agents whose steps or turns wait for that run."""
@@ -47,9 +50,13 @@ class StepGate(Generic[Step, Runner]):
 
     # --- for runs ---------------------------------------------------------------------------------
 
-    def admits(self, agent: str, run_id: str, wake: Wake | None = None) -> bool:
+    def admits(
+        self, agent: str, run_id: str, has_timeout: Callable[[], bool], wake: Wake | None
+    ) -> bool:
         """Return whether a run may start a step. If not, call `wake` when that may have changed."""
         if not (self.is_closed or agent in self._moving) or self._is_awaited(agent, run_id):
+            return True
+        if has_timeout() and not self._late.issuperset(self.running.get(agent, ())):
             return True
         if wake is not None:
             self._held.setdefault(agent, {})[wake] = None
@@ -72,9 +79,12 @@ class StepGate(Generic[Step, Runner]):
     def enter(self, agent: str, step: Step, runner: Runner) -> None:
         """Record that a step is running."""
         self.running.setdefault(agent, {})[step] = runner
+        if self.is_closed or agent in self._moving:
+            self._late.add(step)
 
     def leave(self, agent: str, step: Step) -> None:
         """Record that a step is not running, whether or not it was."""
+        self._late.discard(step)
         steps = self.running.get(agent)
         if steps and steps.pop(step, None) and not steps:
             del self.running[agent]
@@ -113,11 +123,16 @@ class StepGate(Generic[Step, Runner]):
                 del self._moving[agent]
                 self._wake(agent)
 
-    async def wait_finished(self, agent: str, timeout_s: float) -> None:
-        """Wait until no step of an agent runs, until the timeout, or until `hurry`."""
+    def delays(self, agent: str, until: float) -> bool:
+        """Return whether an agent has a running step that may still finish before `until`."""
+        has_time = self._group.clock.monotonic() < until and not self.is_hurried
+        return has_time and agent in self.running
+
+    async def wait_finished(self, agent: str, until: float) -> None:
+        """Wait until no step of an agent runs, until the monotonic time, or until `hurry`."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while agent in self.running and not self.is_hurried:
+            async with asyncio.timeout(until - self._group.clock.monotonic()):
+                while self.delays(agent, until):
                     await self._finished.setdefault(agent, asyncio.Event()).wait()
 
     def hurry(self) -> None:

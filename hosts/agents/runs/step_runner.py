@@ -127,6 +127,8 @@ class StepRunner:
         self.children = Children(activation, journal)
         self._watched = activation.host.crashes.watched
         self._gate: StepGate[RunningStep, StepRunner] = activation.host.services.runs.gate
+        self.has_timeout: Callable[[], bool] = lambda: False
+        """Returns whether a timeout of the body is running."""
         self.suspect = False
         """Whether a step that starts now may have been running when the last host crashed."""
         self.has_started = False
@@ -136,7 +138,7 @@ class StepRunner:
 
     def may_start(self, wake: Callable[[], object] | None = None) -> bool:
         """Return whether the run may start work. If not, `wake` says when to ask again."""
-        return self._gate.admits(self._activation.name, self._journal.id, wake)
+        return self._gate.admits(self._activation.name, self._journal.id, self.has_timeout, wake)
 
     def try_enter(self, job: RunningStep) -> bool:
         """Count a job as running until `release`, unless its agent is leaving this host."""
@@ -179,10 +181,7 @@ class StepRunner:
         if (self.suspect or self._activation in self._watched) and not job.call.is_internal:
             self.has_started = True
             work = f"step {self._journal.request_id(job.name)}"
-            what = f"step {job.name!r} of run {self._journal.id!r}"
-            if job.name.startswith(UNDO):
-                what = f"the undo of step {job.name.removeprefix(UNDO)!r}"
-            crashes = self._activation.host.crashes
+            crashes, what = self._activation.host.crashes, self.describe(job)
             job.guard = crashes.guard(self._activation, work, what, suspect=self.suspect)
         return self.run_attempts(job) if job.guard is None else self._do_guarded(job, job.guard)
 

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections import Counter
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -71,6 +71,18 @@ class Shop(quorate.Agent):
     async def with_timeout(self):
         await self._step("quick", 1)
         await asyncio.wait_for(self._step("limited", 1), 2)
+
+    @quorate.durable
+    async def within_timeout(self):
+        async with asyncio.timeout(6):
+            for name in ("first", "second"):
+                await self._step(name, 1)
+        await self._step("after", 1)
+
+    @quorate.shared
+    async def follow(self, id_, seconds):
+        with suppress(TimeoutError):
+            await asyncio.wait_for(quorate.host_of(self).runs.get(id_), seconds)
 
     @quorate.durable
     async def undone(self):
@@ -220,6 +232,50 @@ async def test_a_step_that_is_held_back_keeps_its_whole_timeout():
         assert starts()["limited"] == 1
 
 
+async def test_a_run_inside_a_timeout_continues_while_another_step_delays_the_move():
+    async with shop_on_a() as (cluster, host, shop):
+        await host.runs.start(shop.steps("slow", 10))
+        run = await host.runs.start(shop.within_timeout())
+        await started("first")
+        await cluster.stop_host("a")
+        await run
+        assert dict(STARTS)["second"] == "a" != dict(STARTS)["after"]
+
+
+async def test_a_step_that_began_for_a_waiting_call_finishes_after_that_call():
+    async with shop_on_a() as (cluster, host, shop):
+        run = await host.runs.start(shop.steps("s", 0.5, 6, 1))
+        await started("s0")
+        stopping = asyncio.create_task(cluster.stop_host("a"))
+        await shop.follow(run.id, 3)
+        await stopping
+        await run
+        assert starts() == {"s0": 1, "s1": 1, "s2": 1}
+
+
+async def test_a_job_can_await_a_run_of_an_agent_that_cannot_move():
+    class Local(Shop):
+        pass
+
+    async with shop_on_a() as (cluster, host, _):
+        leaving = cluster.hosts["a"]
+        leaving.agents.register(Local)
+        await leaving.agents.ready()
+        local = await leaving.agents.start(Local, "local")
+
+        async def handle(prefix):
+            await local.steps(prefix, 1, 1)
+
+        worker = asyncio.create_task(leaving.queue("jobs").work(handle))
+        job = await host.queue("jobs").put("s")
+        await started("s0")
+        began = now()
+        await cluster.stop_host("a")
+        assert now() - began < 4
+        await job
+        assert isinstance(worker.exception(), quorate.Stopped)
+
+
 async def test_a_run_that_only_waits_for_a_child_does_not_delay_the_move():
     async with shop_on_a() as (cluster, host, shop):
         await host.runs.start(shop.parent())
@@ -342,13 +398,26 @@ async def test_jobs_and_topic_handlers_get_the_limit_of_the_drain(departure, cap
     await asyncio.gather(*workers)
 
 
-async def test_a_host_takes_work_again_after_a_removal_that_failed():
-    async with shop_on_a() as (cluster, host, _):
-        worker = asyncio.create_task(cluster.hosts["a"].queue("jobs").work(str.upper))
+async def test_a_removal_that_leaves_no_majority_is_refused_before_any_work_moves():
+    async with shop_on_a() as (cluster, host, shop):
         await cluster.kill("b")
         await cluster.leader()
+        await pause(1)
         with pytest.raises(quorate.MembershipRefused):
             await host.members.remove("a")
+        assert await shop.where() == "a"
+
+
+async def test_a_host_takes_work_again_after_a_removal_that_failed():
+    async with shop_on_a() as (cluster, host, shop):
+        worker = asyncio.create_task(cluster.hosts["a"].queue("jobs").work(str.upper))
+        await host.runs.start(shop.steps("s", 8))
+        await started("s0")
+        removal = asyncio.create_task(host.members.remove("a"))
+        await pause(1)
+        await cluster.kill("b")
+        with pytest.raises(quorate.MembershipRefused):
+            await removal
         assert await asyncio.wait_for(await host.queue("jobs").put("tea"), 5) == "TEA"
         await host.agents.move("shop", "a")
         worker.cancel()
