@@ -225,6 +225,8 @@ class Inbound(asyncio.Protocol):
             return
         self._shared.counters.refuse(refusal.code)
         level = logging.DEBUG if refusal.code in PASSING else logging.WARNING
+        if refusal.code == Code.REMOVED:  # a removed host keeps dialling until it is stopped
+            level = logging.INFO
         log.log(
             self._shared.once(level, self.peer, refusal.code, refusal.text),
             "connection from %s: %s (%s)",

@@ -229,7 +229,9 @@ class InboundConnections:
         state = self._peers.get(peer)
         if state is not None and state.problem != text and not self.closed:
             state.problem = text
-            log.warning("peer %s: %s", peer, text)
+            # The host reports its own removal, and knows whether it was planned.
+            level = logging.INFO if self._shared.is_removed else logging.WARNING
+            log.log(level, "peer %s: %s", peer, text)
             self._hooks.on_peer_problem(peer, text)
 
     def on_link_up(self, peer: str) -> None:

@@ -120,12 +120,13 @@ def create_host() -> quorate.Host:
 
 
 async def send_receipts(host: quorate.Host) -> None:
-    """Work until the lifespan ends. If the host fails, end the server so that it is restarted."""
+    """Work until the host stops. If it fails, end the server so that it is restarted."""
     try:
-        await host.queue("receipts").work(send_receipt, concurrency=10, grace=30)
-    except Exception:
-        logging.exception("the worker has stopped")
-        signal.raise_signal(signal.SIGTERM)
+        await host.queue("receipts").work(send_receipt, concurrency=10)
+    except Exception as error:
+        if host.failure is not None or not isinstance(error, quorate.Stopped):
+            logging.exception("the worker has failed")
+            signal.raise_signal(signal.SIGTERM)
 
 
 @asynccontextmanager
@@ -135,11 +136,8 @@ async def lifespan(_: FastAPI) -> AsyncGenerator[dict[str, quorate.Host]]:
         host.agents.register(Customer)
         await host.agents.ready(timeout=300)
         worker = asyncio.create_task(send_receipts(host))
-        try:
-            yield {"host": host}
-        finally:
-            worker.cancel()  # with `grace=`, its running jobs finish first
-            await asyncio.wait([worker])
+        yield {"host": host}
+    await worker  # the host has ended it after its jobs; `cancel()` would interrupt them
 
 
 logging.basicConfig()

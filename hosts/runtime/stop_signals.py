@@ -52,11 +52,24 @@ def _wrap_handlers() -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         handler = signal.getsignal(number)
         if callable(handler) and not sigterm.is_own(handler):
-            _wrapped[number] = handler, partial(_on_signal, handler)
+            _wrapped[number] = handler, _SignalWrapper(handler)
             signal.signal(number, _wrapped[number][1])
 
 
-def _on_signal(handler: Handler, number: int, frame: FrameType | None) -> None:
-    for listener in _listeners:
-        listener()
-    handler(number, frame)
+class _SignalWrapper:
+    """Notifies the listeners, and then calls the program's handler."""
+
+    def __init__(self, handler: Handler) -> None:
+        self._handler = handler
+        # asyncio has cancelled the main task at the first Ctrl-C, and aborts the loop at the next.
+        self._defers_abort = handler is not signal.default_int_handler
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        for listener in _listeners:
+            listener()
+        defers_abort, self._defers_abort = self._defers_abort, False
+        try:
+            self._handler(number, frame)
+        except KeyboardInterrupt:
+            if not defers_abort:
+                raise

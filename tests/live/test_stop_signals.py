@@ -13,6 +13,7 @@ PROGRAM = """
 import asyncio, signal, sys
 import quorate
 
+signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job inherits SIG_IGN
 runner, seconds = sys.argv[1], float(sys.argv[2])
 
 async def work(name):
@@ -41,7 +42,13 @@ async def start_work(host):
 def make_host():
     return quorate.Host("a", data="a", listen="127.0.0.1:0", timeout_s=60, drain_timeout_s=300)
 
+async def announce_stop(handler):
+    while signal.getsignal(signal.SIGINT) is handler:
+        await asyncio.sleep(0.05)
+    print("stopping", flush=True)
+
 async def main():
+    announcer = asyncio.create_task(announce_stop(signal.getsignal(signal.SIGINT)))
     async with make_host() as host:
         await (await start_work(host))
 
@@ -95,7 +102,18 @@ def test_sigterm_lets_steps_jobs_and_topic_handlers_finish(start):
     process = start(7)
     process.send_signal(signal.SIGTERM)
     assert process.wait(120) == 0
-    assert sorted(process.stdout) == ["finished job\n", "finished message\n", "finished step\n"]
+    finished = sorted(line.split()[1] for line in process.stdout if line.startswith("finished"))
+    assert finished == ["job", "message", "step"]
+
+
+@pytest.mark.parametrize("start", ["quorate.run"], indirect=True)
+def test_a_second_ctrl_c_ends_the_wait_without_aborting_the_shutdown(start):
+    process = start(3600)
+    process.send_signal(signal.SIGINT)
+    assert process.stdout.readline() == "stopping\n"
+    process.send_signal(signal.SIGINT)
+    process.wait(120)
+    assert "step 'charge' of run" in process.stderr.read()
 
 
 def test_a_second_signal_ends_the_wait(start):

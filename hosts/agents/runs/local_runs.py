@@ -241,10 +241,11 @@ class LocalRuns(Deliveries):
             return
         for activation in [activation for activation in self._of if activation.name in agents]:
             self.on_gone(activation)
+        remedy = "To give steps more time, raise drain_timeout_s, or the timeout of a drain or move"
         for job, runner in steps:
             self._context.on_problem(
                 f"{runner.describe(job)} was interrupted and will start again, because {why}. "
-                "To give steps more time, raise drain_timeout_s, or the timeout of a drain or move"
+                + ("The shutdown was told not to wait" if self.gate.is_hurried else remedy)
             )
         records = (runner.keep_interruption(job, why) for job, runner in steps)
         with suppress(TimeoutError):  # the timeline must not keep the agent here

@@ -111,3 +111,14 @@ async def test_a_host_that_was_down_learns_of_its_removal_in_the_handshake():
             await pause(0.1)
         with pytest.raises(quorate.RemovedFromCluster):
             await removed.kv.put("key", 1)
+
+
+@pytest.mark.runner(run=run_real)
+async def test_a_planned_removal_causes_no_warning_from_the_links(caplog):
+    async with quorate.Cluster.local(3, **FAST) as cluster:
+        removed = cluster.hosts["c"]
+        await cluster.hosts["a"].members.remove("c")
+        while not removed.mesh.is_removed:
+            await pause(0.05)
+        await pause(0.5)
+        assert not [record for record in caplog.records if "removed" in record.getMessage()]
