@@ -251,7 +251,7 @@ def test_a_step_with_one_attempt_survives_ordinary_crashes():
 
 
 def orderly_restarts():
-    with Farm(1) as farm:
+    with Farm(1, drain_timeout_s=1) as farm:
         farm.takes_s["step:long"] = 10
         farm.submit("step:long")
         for starts in range(1, 8):
@@ -275,7 +275,7 @@ def test_moves_do_not_count_and_ordinary_work_writes_no_record(monkeypatch):
         farm.call(lambda host: host.agents.move("step:long", "a" if here != "a" else "b"))
         farm.world.go(1)
 
-    with Farm(3) as farm:
+    with Farm(3, drain_timeout_s=1) as farm:
         farm.takes_s["step:long"] = 10
         farm.submit("step:long", *(f"{kind}:quick" for kind in KINDS))
         move()
