@@ -1,4 +1,4 @@
-"""Agents that ignore cancellation do not delay their host's shutdown."""
+"""Agents that ignore cancellation do not delay their host's shutdown past the drain's limit."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Stubborn(Agent):
 
 
 def test_a_host_stops_though_its_agents_go_on() -> None:
-    cluster = VirtualCluster(1, dict(FAST), seed=0)
+    cluster = VirtualCluster(1, {**FAST, "drain_timeout_s": 1.0}, seed=0)
     loop = cluster.loop
     going_on.clear()
 

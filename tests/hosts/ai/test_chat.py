@@ -39,8 +39,9 @@ async def test_questions_are_answered_in_their_order_each_with_all_before_it():
 
 
 @pytest.mark.parametrize("how", ["kill", "move"])
-@pytest.mark.parametrize(("at_s", "requests"), [(0.5, 2), (1.19, 3)], ids=["in-tool", "in-text"])
-async def test_finished_requests_and_tools_are_not_repeated(how, at_s, requests):
+@pytest.mark.parametrize("at_s", [0.5, 1.19], ids=["in-tool", "in-text"])
+async def test_finished_requests_and_tools_are_not_repeated(how, at_s):
+    requests = 3 if (how, at_s) == ("kill", 1.19) else 2  # a move lets the request finish
     async with one_on_b(Parrot, Till) as (cluster, chat):
         agents = cluster.hosts["a"].agents
         till = await agents.start(Till, "till:one", hints={"host": "c"})
