@@ -52,7 +52,7 @@ class Reporter:
         self.expects_removal = False
         """Whether this host has handed over its work in order to be removed."""
         self.stopping_peers: set[str] = set()
-        """The hosts that have announced a graceful stop since their link last came up."""
+        """The hosts that have announced a graceful stop, and have not yet returned."""
 
     def listen_to(
         self, partition: Partition, leases: Leases, stores: Stores, agents: AgentEngine

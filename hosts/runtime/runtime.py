@@ -60,6 +60,7 @@ from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
+from quorate.hosts.partition.view import HEARD_S
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
@@ -491,14 +492,19 @@ class Runtime(Hooks):
         if self.driver is not None:
             self.driver.on_peer(peer, up=up)
         if up:
-            self.reporter.stopping_peers.discard(peer)
+            if peer in self.reporter.stopping_peers:  # its own link to this host may follow later
+                self.loop.call_later(HEARD_S, self._on_peer_restarted, peer)
             self.bootstrap.on_peer(peer)
             self.time_keeper.on_members()
-        self._check_quorum()
+        self._check_quorum(has_link_failed=not up and peer in self.configuration.voters)
         self.stores.on_peer(peer, up=up)
         self.relay.on_link(peer, up=up)
 
-    def _check_quorum(self) -> None:
+    def _on_peer_restarted(self, peer: str) -> None:
+        if self.mesh.is_up(peer):
+            self.reporter.stopping_peers.discard(peer)
+
+    def _check_quorum(self, *, has_link_failed: bool = False) -> None:
         self.partition.on_links()
         voters = self.configuration.voters
         reached = sum(voter == self.host_id or self.mesh.is_up(voter) for voter in voters)
@@ -510,7 +516,8 @@ class Runtime(Hooks):
         else:
             self._majority_lost_at = min(self._majority_lost_at, self.clock.monotonic())
             self._poll_leader()
-        if self._disruptions is not None:
+        # A new member learns of the voters before it has links to them, which is no disruption.
+        if self._disruptions is not None and (has_majority or has_link_failed):
             self._disruptions.on_quorum(reachable=has_majority)
 
     def _poll_leader(self) -> None:

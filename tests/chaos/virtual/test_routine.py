@@ -32,6 +32,18 @@ def test_a_seed_holds(seed, hosts):
     assert report.counts["operations"] >= 3
 
 
+@pytest.mark.parametrize(
+    ("seed", "seconds"),
+    [(7100046, 10.0), (7100242, 31.0)],
+    ids=["a new member replays old configurations", "a host returns as its absence is reported"],
+)
+def test_a_seed_that_found_a_fault_holds(seed, seconds):
+    options = BATCH.options(seed)
+    faults = tuple(fault for fault in options.faults if fault.at_s < seconds)
+    report = BATCH.run(replace(options, faults=faults, seconds=seconds))
+    assert report.verdict == "held", report.findings
+
+
 def test_the_seeds_draw_every_operation_and_learners():
     drawn = [BATCH.options(seed) for seed in range(30)]
     assert {fault.kind for options in drawn for fault in options.faults} == set(OPERATIONS)
