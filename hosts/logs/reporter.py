@@ -6,14 +6,16 @@ for log filters, and `docs/reference/monitoring.md#logs` lists them.
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.version import VERSION
 from quorate.hosts.logs.host_log import HostLog
+from quorate.hosts.partition.view import HEARD_S
 
 if TYPE_CHECKING:
     from quorate.core.group.leases import Leases
@@ -36,8 +38,8 @@ ONE_WAY: Final = {"to": "; nothing is received from it", "from": "; it still rea
 class Reporter:
     """Writes the events of one host to its `HostLog`."""
 
-    def __init__(self, host_id: str, host_log: HostLog) -> None:
-        self._host_id = host_id
+    def __init__(self, host_id: str, host_log: HostLog, now: Callable[[], float]) -> None:
+        self._host_id, self._now = host_id, now
         self._host_log = host_log
         self._tell = host_log.tell
         self._leader: str | None = None
@@ -51,8 +53,8 @@ class Reporter:
         self.leaders_total = 0
         self.expects_removal = False
         """Whether this host has handed over its work in order to be removed."""
-        self.stopping_peers: set[str] = set()
-        """The hosts that have announced a graceful stop, and have not yet returned."""
+        self._absent_until: dict[str, float] = {}
+        """Until when each host that has announced a graceful stop is expected to be absent."""
 
     def listen_to(
         self, partition: Partition, leases: Leases, stores: Stores, agents: AgentEngine
@@ -158,6 +160,13 @@ class Reporter:
         text = f"a snapshot of entry {index} was made, {size_bytes} bytes"
         self._tell("snapshot.made", text, index=index, size_bytes=size_bytes)
 
+    def on_peer_stopping(self, peer: str) -> None:
+        self._absent_until[peer] = math.inf
+
+    def on_peer_up(self, peer: str) -> None:
+        if self._absent_until.get(peer) == math.inf:  # its link to this host may follow later
+            self._absent_until[peer] = self._now() + HEARD_S
+
     def _on_partition(self, event: PartitionEvent) -> None:
         if self._stopping or self._is_removed:  # the others are stopping too, or reject this host
             return
@@ -165,7 +174,7 @@ class Reporter:
         for peer in event.peers:
             if event.kind == "healed":
                 self._tell("hosts.up", f"host {peer} is reachable again", peer=peer)
-            elif peer in self.stopping_peers:
+            elif self._now() < self._absent_until.get(peer, -math.inf):
                 self._tell("hosts.down", f"host {peer} is unreachable: it was stopped", peer=peer)
             else:
                 how = ONE_WAY.get(status.one_way.get(peer, ""), ": it is down, or cut off")

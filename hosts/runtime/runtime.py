@@ -60,7 +60,6 @@ from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
-from quorate.hosts.partition.view import HEARD_S
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
@@ -129,7 +128,7 @@ class Runtime(Hooks):
         self._majority_lost_at = math.inf
         self._leader_poll = NO_TIMER
         self.host_log = HostLog(host_id, self.clock, cast(Scheduler, loop))
-        self.reporter = Reporter(host_id, self.host_log)
+        self.reporter = Reporter(host_id, self.host_log, self.clock.monotonic)
         later = loop.call_later
         self.bootstrap = Bootstrap(
             host_id, settings, folder, self.clock, later, self.dependencies.fresh_bytes
@@ -492,17 +491,12 @@ class Runtime(Hooks):
         if self.driver is not None:
             self.driver.on_peer(peer, up=up)
         if up:
-            if peer in self.reporter.stopping_peers:  # its own link to this host may follow later
-                self.loop.call_later(HEARD_S, self._on_peer_restarted, peer)
+            self.reporter.on_peer_up(peer)
             self.bootstrap.on_peer(peer)
             self.time_keeper.on_members()
         self._check_quorum(has_link_failed=not up and peer in self.configuration.voters)
         self.stores.on_peer(peer, up=up)
         self.relay.on_link(peer, up=up)
-
-    def _on_peer_restarted(self, peer: str) -> None:
-        if self.mesh.is_up(peer):
-            self.reporter.stopping_peers.discard(peer)
 
     def _check_quorum(self, *, has_link_failed: bool = False) -> None:
         self.partition.on_links()
@@ -565,7 +559,7 @@ class Runtime(Hooks):
         await asyncio.gather(*notices, return_exceptions=True)  # earlier releases refuse it
 
     def _on_peer_stopping(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self.reporter.stopping_peers.add(peer)
+        self.reporter.on_peer_stopping(peer)
         reply(True)
 
     async def drain_handlers(self) -> None:
