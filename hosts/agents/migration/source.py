@@ -151,7 +151,9 @@ class MigrationSource:
                 )
             if self.lease.covers(record):
                 work = self._from_here(record, to, strategy, until, interrupts=interrupts)
-                return await self._by(until, name, work)
+                if location := await self._by(until, name, work):
+                    return location
+                continue
             if not self.directory.runs(record):
                 await self.directory.wait(name, min(until, self._now() + 0.2))
                 continue
@@ -163,7 +165,7 @@ class MigrationSource:
                 return Location(str(answer[0]), int(answer[1]), "active")
             await self.directory.wait(name, min(until, self._now() + AGAIN_S))
 
-    async def _by(self, until: float, name: str, work: Coroutine[Any, Any, Location]) -> Location:
+    async def _by(self, until: float, name: str, work: Coroutine[Any, Any, Any]) -> Location | None:
         """Wait for a move until the caller's deadline. An unknown binding is still resolved
         later.
         """
@@ -190,7 +192,7 @@ class MigrationSource:
             place = await self._from_here(
                 record, str(to), strategy, until, interrupts=interrupts != [False]
             )
-            return [place.host, place.epoch]
+            return place and [place.host, place.epoch]
 
         self._spawn(answer(work(), reply))
 
@@ -204,7 +206,8 @@ class MigrationSource:
         until: float,
         *,
         interrupts: bool,
-    ) -> Location:
+    ) -> Location | None:
+        """Move an agent of this host. Returns None if another move came first: ask again."""
         await self._find_host(record, to, until)
         with self.runs.gate.moving(record.name):
             return await self._hand_over(record, to, strategy, until, interrupts=interrupts)
@@ -221,7 +224,7 @@ class MigrationSource:
         until: float,
         *,
         interrupts: bool,
-    ) -> Location:
+    ) -> Location | None:
         name, gate, left_s = record.name, self.runs.gate, until - self._now()
         streams_until = self._now() + STREAMS_SHARE * left_s
         steps_until = self._now() + work_time_s(left_s)
@@ -240,8 +243,12 @@ class MigrationSource:
         if activation is not None:
             await wait_streams(activation, streams_until)
             activation = self.activations.live.get(name)
-        if name in self._moving:
-            raise Refused(f"agent {name!r} is already moving to {self._moving[name]!r}")
+        current = self.directory.lookup(name)
+        if name in self._moving or current is None or current.epoch != record.epoch:
+            if not interrupts:  # rebalancing gives way
+                raise Refused(f"agent {name!r} is being moved already")
+            await self.directory.wait(name, min(until, self._now() + AGAIN_S))
+            return None
         self.on_step(name, "asked")
         self._moving[name] = to
         is_binding = False

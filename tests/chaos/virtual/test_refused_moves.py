@@ -9,8 +9,10 @@ import pytest
 from quorate.chaos.virtual.agents import subject
 from quorate.chaos.virtual.agents.clients import agents_of
 from quorate.chaos.virtual.agents.internals import engine_of
+from quorate.chaos.virtual.cluster import run
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Run
+from tests.combined.overload.load import Worker, cluster_of
 
 NAME = "n0"
 
@@ -63,3 +65,15 @@ def test_a_move_that_nothing_explains_is_found(monkeypatch) -> None:
     monkeypatch.setattr(subject, "record_own_moves", lambda *_: None)
     (finding,) = findings_of(drain)
     assert "but the move failed: Refused" in finding
+
+
+@pytest.mark.parametrize("asked", ["a", "b"])
+def test_a_move_waits_for_another_move_of_the_agent(asked):
+    async def main():
+        async with cluster_of(3) as cluster:
+            agents = cluster.hosts[asked].agents
+            await agents.start(Worker, "worker", hints={"host": "a"})
+            first, second = await asyncio.gather(*(agents.move("worker", to) for to in "bc"))
+            return first.host, second.host
+
+    assert run(main()) == ("b", "c")
