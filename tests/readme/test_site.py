@@ -1,5 +1,6 @@
 """The site works in a real browser when it is opened from files, without a network."""
 
+import asyncio
 import shutil
 import subprocess
 import sys
@@ -34,6 +35,7 @@ def site(tmp_path):
     return tmp_path
 
 
+@pytest.mark.runner(run=asyncio.run)
 async def test_search_diagrams_and_tables_work(site):
     async with window(chromium()) as context:
         await context.set_offline(True)
