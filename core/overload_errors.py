@@ -1,0 +1,20 @@
+"""The errors of calls that quorate refuses instead of letting them time out.
+
+A program may catch either the timeout or the refusal. Each class keeps the name of its refusal,
+which is what HTTP clients, logs and hosts of earlier releases see.
+"""
+
+from __future__ import annotations
+
+from quorate.core import errors
+
+
+class Overloaded(errors.Overloaded, errors.Timeout):
+    """A call could not be started in time, because other work was ahead of it."""
+
+
+class BreakerOpen(errors.BreakerOpen, errors.Timeout):  # pyright: ignore[reportIncompatibleVariableOverride]
+    """A call was not sent, because the last calls of its method have timed out."""
+
+
+OverloadTimeout, BreakerTimeout = Overloaded, BreakerOpen
