@@ -1,103 +1,39 @@
-"""The admission rule of all waiting lines: refuse work that would miss its deadline.
+"""The admission rule of waiting lines: refuse a call on evidence, never on a forecast.
 
-A line measures how fast it is served while it is busy, and refuses nothing until it knows. So a
-burst that fits its deadlines passes. A *flow* is the work of one source, such as a namespace. A
-flow that keeps being refused must also leave a reserve before its deadlines, which shortens the
-standing queue, as in CoDel. The reserve absorbs errors of the estimate, and leaves room for others.
+A line is a plain queue until one of its calls has run out of time. From then on, it starts a call
+of that *flow*, the work of one source, only with a margin of time left. If it keeps refusing calls
+that have waited, it lets the flow's calls in only about as fast as it starts them. The flow is
+forgotten once no call of it has been late for a whole timeout.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Hashable, Iterable
-from typing import Any, Final, NamedTuple, TypeVar
+import math
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Overloaded
 from quorate.core.histogram import Histogram
+from quorate.core.overload_errors import OverloadTimeout
 
-T = TypeVar("T")
-
-SAMPLE_S: Final = 0.05
-"""The shortest time over which a rate is measured."""
-SAMPLES_MIN, SAMPLES_MAX = 3, 32
-PROVEN_SAMPLES: Final = 16
-CONFIDENT_S: Final = 1.5
-"""An estimate from a shorter time is lowered by up to half, because a refusal is final."""
-FORGET_S: Final = 1.0
-"""A rate or a reserve is forgotten after it has not been confirmed for this long."""
-RESERVE_MAX_S: Final = 2.0
-"""This is also the longest time for which a line refuses work after the overload has ended."""
-RESERVE_STEPS: Final = 20
-"""A flow has its whole reserve after this many refusals, so a light flow has hardly any."""
-SUSTAINED_REFUSALS: Final = 8
-"""A flow is overloaded, and not just slow at first, once it has been refused this often."""
-NEAR_S: Final = 0.5
-"""Work with less time to spare than this cannot wait for a better estimate."""
-REVIEW_S: Final = 0.1
-REVIEW_RESERVE_RATIO: Final = 0.1
-"""The share of its flow's reserve that work must still have once it is waiting."""
-REVIEW_ITEM_S: Final = 20e-6
-"""A long line is reviewed less often, so that reviews take a small share of the processor."""
-LINK_MARGIN_RATIO: Final = 0.2
-"""The share of a timeout that a link's backlog must not use, because other work waits behind it."""
-RETRY_AFTER_MIN_S: Final = 0.1
+SPARE_RATIO: Final = 0.1
+"""A line refuses nothing while its calls finish with this share of their timeout to spare."""
+MARGIN_RATIO_MAX: Final = 0.8
+DECAY_RATIO: Final = 0.95
+"""How much of a slow call's duration is remembered after each further call."""
+SUSTAINED_S: Final = 1.0
+"""Arrivals are refused once waiting calls have been refused for this long."""
+ARRIVALS_PER_START: Final = 1.1
+"""The excess is refused after its wait, which shows that the overload continues."""
+NOTICE_S: Final = 0.1
+"""The time that a refusal needs to reach a caller on another host before that caller gives up."""
 FULL_RETRY_AFTER_S: Final = 0.5
 """The `retry_after` of a line that has reached its limit in items or bytes."""
 
 
-def flow_by_size(name: str, size_bytes: int) -> Hashable:
-    """Return the flow of a call on a link, so that small calls pass while large ones do not."""
-    return name, size_bytes.bit_length()
-
-
-class ServiceTime:
-    """Estimates how long a busy line takes for its work, in any unit of work.
-
-    Args:
-        is_reviewed: Whether the line can still refuse work that it has admitted. Its estimate then
-            begins later, and optimistic.
-    """
-
-    __slots__ = ("_is_reviewed", "_known_until", "_samples", "_took_s", "_unit_s", "_work")
-
-    def __init__(self, *, is_reviewed: bool = True) -> None:
-        self._is_reviewed = is_reviewed
-        self._samples: deque[tuple[float, float]] = deque(maxlen=SAMPLES_MAX)
-        self._took_s = self._work = self._unit_s = self._known_until = 0.0
-
-    def observe(self, began: float, now: float, work: float) -> None:
-        """Record that the line was busy from `began` to `now`, and finished this much work."""
-        if began > self._known_until:
-            self._samples.clear()
-            self._took_s = self._work = self._unit_s = 0.0
-        self._known_until = now + FORGET_S + 2 * (now - began)
-        self._took_s += now - began
-        self._work += work
-        if self._took_s < SAMPLE_S or not work:
-            return
-        self._samples.append((self._took_s, self._work))
-        self._took_s = self._work = 0.0
-        if len(self._samples) >= SAMPLES_MIN or not self._is_reviewed:
-            # The slowest sample is left out, because one stall says nothing about the future.
-            usual = sorted(self._samples, key=lambda sample: sample[0] / sample[1])
-            usual = usual[:-1] if len(usual) >= SAMPLES_MIN else usual
-            took_s, done = map(sum, zip(*usual, strict=True))
-            self._unit_s = took_s / done
-            if self._is_reviewed and took_s < CONFIDENT_S:
-                self._unit_s *= 0.5 + 0.5 * took_s / CONFIDENT_S
-
-    @property
-    def is_proven(self) -> bool:
-        """Whether the estimate rests on more than a few slow items."""
-        return len(self._samples) >= PROVEN_SAMPLES
-
-    def unit_s(self, now: float) -> float:
-        """Return the seconds for one unit of work, or 0 if that is unknown."""
-        return self._unit_s if now <= self._known_until else 0.0
-
-
 class LineStatistics(Histogram):
-    """The refusals of one kind of line, and the waits that its admitted work could expect."""
+    """The refusals of one kind of line, and the waits of its calls."""
 
     __slots__ = ("refused",)
 
@@ -110,137 +46,141 @@ class LineStatistics(Histogram):
         return {"refused_total": self.refused, "latency": super().statistics()}
 
 
-class _Reserve(NamedTuple):
-    """What a flow has earned with its recent refusals."""
+class Ticket(NamedTuple):
+    """What a line knows of a call. The times are monotonic, and the deadline may be infinite."""
 
-    seconds: float = 0.0
-    refusals: int = 0
+    source: Hashable
+    came_at: float
+    deadline: float
+
+    @property
+    def timeout_s(self) -> float:
+        """The time that the call had when it arrived."""
+        return self.deadline - self.came_at
+
+    @property
+    def flow(self) -> Hashable:
+        """Calls with a short timeout say nothing about patient ones, so they form their own."""
+        return self.source, round(math.log2(min(max(self.timeout_s, 1e-3), 1e9)))
+
+    @property
+    def notice_at(self) -> float:
+        """When to refuse the call if its caller must learn of that before the deadline."""
+        return self.deadline - min(NOTICE_S, SPARE_RATIO * self.timeout_s)
+
+
+@dataclass(slots=True)
+class _LateFlow:
+    """A flow of which a call has recently run out of time."""
+
     until: float = 0.0
+    margin_ratio: float = 0.0
+    """The limit on the margin, as a share of the timeout. It grows while calls finish late."""
+    raised_at: float = 0.0
+    service_s: float = 0.0
+    """The duration of its longer recent calls."""
+    refusing_since: float = math.inf
+    credit: float = math.inf
+    """How many more calls may arrive."""
+
+    def margin_s(self, ticket: Ticket) -> float:
+        return min(
+            self.margin_ratio * ticket.timeout_s,
+            self.service_s + min(self.service_s, SPARE_RATIO * ticket.timeout_s),
+        )
 
 
 class Admission:
-    """Decides which work may wait in one line.
+    """Decides which calls of one line are refused. `now` is always the monotonic time.
 
     Args:
         what: Names the line in errors.
         statistics: Where refusals and waits are counted.
+        is_pipelined: Whether many calls run at once. Those behind a late call have then started
+            already, so the line reacts when a call is nearly late, and with its whole margin.
     """
 
-    __slots__ = ("_free_at", "_reserves", "_statistics", "_swept_at", "_what", "review_at")
+    __slots__ = ("_is_pipelined", "_what", "late_flows", "statistics")
 
-    def __init__(self, what: str, statistics: LineStatistics) -> None:
-        self._what = what
-        self._statistics = statistics
-        self._free_at: dict[Hashable, float] = {}
-        """When the waiting work of each flow is expected to be done."""
-        self._reserves: dict[Hashable, _Reserve] = {}
-        self._swept_at = 0.0
-        self.review_at = 0.0
-        """When the next `review` is due."""
+    def __init__(
+        self, what: str, statistics: LineStatistics, *, is_pipelined: bool = False
+    ) -> None:
+        self._what, self._is_pipelined = what, is_pipelined
+        self.statistics = statistics
+        self.late_flows: dict[Hashable, _LateFlow] = {}
 
-    def check(
-        self, now: float, flow: Hashable, wait_s: float, cost_s: float, deadline: float
-    ) -> Overloaded | None:
-        """Decide on work that arrives.
-
-        Args:
-            now: The monotonic time.
-            flow: The source of the work.
-            wait_s: How long the work would wait. Work that need not wait is always admitted.
-            cost_s: How long the work itself would take.
-            deadline: When its caller gives up.
-
-        Returns:
-            The error for the caller, or None if the work is admitted.
-        """
-        if wait_s <= 0:
+    def on_arrival(self, ticket: Ticket) -> Overloaded | None:
+        """Return the error for a call that may not join the line, or None."""
+        flow = self._late_flow(ticket, ticket.came_at)
+        # If a call needs most of its timeout, only the newest one can succeed.
+        if flow is None or flow.margin_s(ticket) > ticket.timeout_s / 2:
             return None
-        slack_s = deadline - now - cost_s
-        if wait_s > slack_s - min(self._reserve(flow, now).seconds, slack_s / 2):
-            return self._refuse(now, flow, wait_s + cost_s, deadline, min(cost_s, wait_s))
-        self._statistics.observe(wait_s)
+        if flow.credit < 1:
+            return self._refusal(ticket, "earlier calls keep running out of time")
+        flow.credit -= 1
         return None
 
-    def admit(
-        self, now: float, flow: Hashable, cost_s: float, deadline: float
-    ) -> Overloaded | None:
-        """Like `check`, for work that waits behind what its flow had at the last `review`."""
-        wait_s = max(0.0, self._free_at.get(flow, now) - now)
-        refusal = self.check(now, flow, wait_s, cost_s, deadline)
-        if refusal is None:
-            self._free_at[flow] = now + wait_s + cost_s
-        return refusal
+    def on_start(self, ticket: Ticket, now: float) -> Overloaded | None:
+        """Return the error for a call whose turn has come too late, or None if it may start."""
+        flow = self._late_flow(ticket, now)
+        if ticket.deadline - now < (0.0 if flow is None else flow.margin_s(ticket)):
+            return self.on_expired(ticket, now)
+        if flow is not None:
+            flow.credit += ARRIVALS_PER_START
+        self.statistics.observe(now - ticket.came_at)
+        return None
 
-    def review(
-        self,
-        now: float,
-        line: Iterable[tuple[T, Hashable, float, float]],
-        *,
-        ahead_s: float = 0.0,
-        is_proven: bool,
-    ) -> list[tuple[T, Overloaded]]:
-        """Decide again on the waiting work, which may have arrived before the rate was known.
+    def on_expired(self, ticket: Ticket, now: float) -> Overloaded:
+        """Return the error for a call that has used up its time in the line."""
+        flow = self._mark_late(ticket, now)
+        flow.refusing_since = min(flow.refusing_since, now)
+        if now >= flow.refusing_since + SUSTAINED_S and flow.credit == math.inf:
+            flow.credit = 1.0
+        return self._refusal(ticket, f"it has waited for {now - ticket.came_at:.2f} s")
 
-        The first items of a batch are often its slowest. So work that seems late stays until its
-        deadline is near, unless its flow keeps being refused or a proven estimate is far off.
+    def on_finish(self, ticket: Ticket, began: float, now: float) -> None:
+        """Record that a call which started at `began` has ended, or that its caller gave up."""
+        flow, service_s = self._late_flow(ticket, now), now - began
+        if service_s > MARGIN_RATIO_MAX * ticket.timeout_s:  # no margin would have helped
+            return
+        if self._is_pipelined and ticket.deadline - now < SPARE_RATIO * ticket.timeout_s:
+            flow = self._mark_late(ticket, now)
+            flow.margin_ratio = 0.5
+        elif now >= ticket.notice_at:
+            flow = self._mark_late(ticket, now)
+            # One stall makes all running calls late, and counts once.
+            if began >= flow.raised_at:
+                flow.margin_ratio = min(max(2 * flow.margin_ratio, SPARE_RATIO), MARGIN_RATIO_MAX)
+                flow.raised_at = now
+        if flow is not None:
+            flow.service_s = max(service_s, DECAY_RATIO * flow.service_s)
 
-        Args:
-            now: The monotonic time.
-            line: (item, flow, cost in seconds, deadline), in the order of service.
-            ahead_s: How long the work takes that has left the line and is not done.
-            is_proven: Whether the costs follow from sizes, or else `ServiceTime.is_proven`.
+    def on_empty(self, now: float) -> None:
+        """Record that nothing waits any more, so that every call may join the line again."""
+        self._forget_old(now)
+        for flow in self.late_flows.values():
+            flow.refusing_since = flow.credit = math.inf
 
-        Returns:
-            The items that must leave the line, each with the error for its caller.
-        """
-        self._free_at.clear()
-        margins_s = {
-            flow: reserve.seconds * REVIEW_RESERVE_RATIO
-            for flow, reserve in self._reserves.items()
-            if now < reserve.until and reserve.refusals >= SUSTAINED_REFUSALS
-        }
-        refused: list[tuple[T, Overloaded]] = []
-        free_at, count = now + ahead_s, 0
-        for item, flow, cost_s, deadline in line:
-            count += 1
-            needs_s, left_s = free_at + cost_s - now, deadline - now
-            is_late = cost_s > 0 and needs_s + margins_s.get(flow, 0.0) > left_s
-            if is_late and (
-                flow in margins_s
-                or left_s < ahead_s + cost_s + NEAR_S
-                or (is_proven and needs_s > 2 * left_s)
-            ):
-                refused.append((item, self._refuse(now, flow, needs_s, deadline, cost_s)))
-            else:
-                self._free_at[flow] = free_at = free_at + cost_s
-        self.review_at = now + max(REVIEW_S, count * REVIEW_ITEM_S)
-        return refused
+    def _late_flow(self, ticket: Ticket, now: float) -> _LateFlow | None:
+        flow = self.late_flows.get(ticket.flow) if self.late_flows else None
+        return flow if flow is not None and now < flow.until else None
 
-    def on_empty(self) -> None:
-        """Record that nothing waits any more."""
-        self._free_at.clear()
-        self.review_at = 0.0
+    def _mark_late(self, ticket: Ticket, now: float) -> _LateFlow:
+        flow = self._late_flow(ticket, now)
+        if flow is None:
+            if len(self.late_flows).bit_count() == 1:  # at powers of two, to stay linear
+                self._forget_old(now)
+            flow = self.late_flows[ticket.flow] = _LateFlow(raised_at=now)
+        flow.until = now + ticket.timeout_s
+        return flow
 
-    def _reserve(self, flow: Hashable, now: float) -> _Reserve:
-        reserve = self._reserves.get(flow)
-        return reserve if reserve is not None and now < reserve.until else _Reserve()
+    def _forget_old(self, now: float) -> None:
+        self.late_flows = {key: flow for key, flow in self.late_flows.items() if now < flow.until}
 
-    def _refuse(
-        self, now: float, flow: Hashable, needs_s: float, deadline: float, cost_s: float
-    ) -> Overloaded:
-        self._statistics.refused += 1
-        if now > self._swept_at + FORGET_S:
-            self._swept_at = now
-            self._reserves = {key: old for key, old in self._reserves.items() if now < old.until}
-        left_s, (reserve_s, refusals, _) = max(0.0, deadline - now), self._reserve(flow, now)
-        # A caller with a short deadline must not cause a long reserve for the others.
-        limit_s = min(RESERVE_MAX_S, left_s / 2)
-        grown_s = min(limit_s, reserve_s + max(limit_s / RESERVE_STEPS, cost_s))
-        self._reserves[flow] = _Reserve(
-            max(reserve_s, grown_s), refusals + 1, now + FORGET_S + cost_s
-        )
-        return Overloaded(
-            f"{self._what} is overloaded: the call would need about {needs_s:.2f} s more, too much "
-            f"of the {left_s:.2f} s until its deadline, so it was not started; retry later",
-            retry_after=max(RETRY_AFTER_MIN_S, needs_s / 2),
+    def _refusal(self, ticket: Ticket, why: str) -> Overloaded:
+        self.statistics.refused += 1
+        return OverloadTimeout(
+            f"{self._what} is overloaded: the call was not started, because {why}; retry later, "
+            f"or allow more than {ticket.timeout_s:.2f} s",
+            retry_after=max(NOTICE_S, ticket.timeout_s / 2),
         )

@@ -10,10 +10,6 @@ def _admit(*_: object) -> None:
     return None
 
 
-def _keep_all(*_: object, **__: object) -> list[object]:
-    return []
-
-
-_NO_REFUSALS = (Admission, "check", _admit), (Admission, "review", _keep_all)
+_NO_REFUSALS = (Admission, "on_arrival", _admit), (Admission, "on_start", _admit)
 _AGENT_BURST = {"work": "agent", "bottleneck": "constant turns"}
 MUTANTS = (Mutant("admits-everything", "overload", _NO_REFUSALS, _AGENT_BURST),)

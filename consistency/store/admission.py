@@ -12,14 +12,10 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.core.admission import (
-    FORGET_S,
-    LINK_MARGIN_RATIO,
-    Admission,
-    LineStatistics,
-    ServiceTime,
-)
+from quorate.core.admission import SUSTAINED_S, LineStatistics
 from quorate.core.errors import Overloaded
+from quorate.core.link_admission import LinkAdmission, LinkSpeed
+from quorate.core.overload_errors import OverloadTimeout
 
 BUSY_BYTES: Final = 64 * 1024
 """With fewer bytes in flight to a peer, the rate shows the offered load and not the capacity."""
@@ -37,23 +33,23 @@ class _Refusal(NamedTuple):
 
 
 class _Progress:
-    """Derives one peer's service time from a growing total of finished work."""
+    """Derives one peer's speed from a growing total of delivered bytes."""
 
     def __init__(self) -> None:
-        self._service = ServiceTime(is_reviewed=False)
+        self._speed = LinkSpeed()
         self._done, self._seen_at, self._is_measuring = 0, 0.0, False
 
-    def unit_s(self, now: float, done: int, *, is_busy: bool) -> float:
+    def byte_s(self, now: float, done: int, *, is_busy: bool) -> float:
         """Record the total `done`, and return the seconds per byte, or 0 if idle or unknown."""
         began, work = self._seen_at, max(0, done - self._done)
         self._seen_at, self._done = now, done
         if not is_busy or now > began + PAUSE_S:
             self._is_measuring = False
         elif self._is_measuring:
-            self._service.observe(began, now, work)
+            self._speed.observe(began, now, work)
         else:  # the first acknowledgement may cover work from before the peer became busy
             self._is_measuring = work > 0
-        return self._service.unit_s(now) if is_busy else 0.0
+        return self._speed.byte_s(now) if is_busy else 0.0
 
 
 class StoreBacklog:
@@ -61,7 +57,7 @@ class StoreBacklog:
 
     def __init__(self) -> None:
         self.statistics = LineStatistics()
-        self._admission = Admission("the replication of stores", self.statistics)
+        self._admission = LinkAdmission("the replication of stores", self.statistics)
         self._progress = defaultdict[str, _Progress](_Progress)
         self._open_bytes = defaultdict[str, int](int)
         self._answered_bytes = defaultdict[str, int](int)
@@ -89,7 +85,7 @@ class StoreBacklog:
         is_busy = open_bytes + unacked_bytes >= BUSY_BYTES
         own_bytes = open_bytes if is_forwarded else unacked_bytes
         ahead_bytes = own_bytes + min(open_bytes, unacked_bytes)
-        return ahead_bytes * self._progress[host].unit_s(now, done_bytes, is_busy=is_busy)
+        return ahead_bytes * self._progress[host].byte_s(now, done_bytes, is_busy=is_busy)
 
     def check(self, store: str, wait_s: float, deadline: float, now: float) -> Overloaded | None:
         """Return the error for an update that would miss its deadline, or None.
@@ -100,13 +96,11 @@ class StoreBacklog:
             deadline: The monotonic time at which the caller gives up.
             now: The monotonic time.
         """
-        return self._admission.check(
-            now, store, wait_s, (deadline - now) * LINK_MARGIN_RATIO, deadline
-        )
+        return self._admission.check(now, store, wait_s, deadline)
 
     def on_refused(self, owner: str, error: Overloaded, timeout_s: float, now: float) -> None:
         """Back off from an owner that has refused an update with this timeout."""
-        until = now + min(error.retry_after or 0.0, FORGET_S)
+        until = now + min(error.retry_after or 0.0, SUSTAINED_S)
         self._refusals[owner] = _Refusal(error, timeout_s, until)
 
     def refusal_of(self, owner: str, timeout_s: float, now: float) -> Overloaded | None:
@@ -115,7 +109,7 @@ class StoreBacklog:
         if last is None or now >= last.until or timeout_s > 2 * last.timeout_s:
             return None
         self.statistics.refused += 1
-        return Overloaded(str(last.error), retry_after=last.error.retry_after)
+        return OverloadTimeout(str(last.error), retry_after=last.error.retry_after)
 
     def is_forwarding(self, owner: str) -> bool:
         """Return whether an update is waiting for this owner's answer."""

@@ -13,7 +13,7 @@ Invariants:
   results below it and never applies a command below it, so a cancelled or timed-out call leaks
   nothing on either side.
 - At most a window is in flight (`send_window.py`). Further commands wait here, each flow in order,
-  if they can meet their deadlines and `waiting_*_max` has room. The rest are refused.
+  until the admission rule refuses them (`core/admission.py`).
 - Nothing is sent while no leader is known, so those calls keep a definite outcome.
 """
 
@@ -27,7 +27,7 @@ from typing import Any
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
-from quorate.core.group.admission import WriteBacklog, flow_of
+from quorate.core.group.admission import WriteBacklog, flow_of, ticket_of
 from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
@@ -40,6 +40,7 @@ from quorate.core.group.pending import (
     Waiter,
 )
 from quorate.core.group.send_window import SendWindow
+from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
 
 BACKOFF_FIRST_S = 0.005
@@ -92,8 +93,8 @@ class Proposer:
     queued_at: float = 0.0
     """When the commands after `answered_sequence` were last known to be waiting for their turn."""
     sent_at: float = 0.0
-    lacks_ops: bool = False
-    """Whether commands wait because of `inflight_ops_max`, and not because of their bytes."""
+    too_late: Ended = field(default_factory=Ended)
+    """The commands that `take` has refused. Its caller ends them, and clears this list."""
     counters: Counters = field(default_factory=Counters)
     backlog: WriteBacklog = field(default_factory=WriteBacklog)
     window: SendWindow = field(init=False)
@@ -114,7 +115,9 @@ class Proposer:
         limits = self.limits
         if pending.size_bytes > limits.command_bytes_max:
             raise limits.too_large(pending.size_bytes)
-        if self.backlog.is_standing and (refusal := self.backlog.admit(pending, now)):
+        if self.backlog.is_standing and (
+            refusal := self.backlog.admission.on_arrival(ticket_of(pending))
+        ):
             raise refusal
         ended: Ended = []
         if (
@@ -154,21 +157,6 @@ class Proposer:
         self.counters.ended_without_answer += len(ended)
         return ended
 
-    def review(self, now: float) -> Ended:
-        """Let the flows take turns, and refuse the waiting commands that would be too late.
-
-        Returns:
-            The refused commands, each with its error. Empty if no review is due.
-        """
-        if not self.waiting or now < self.backlog.admission.review_at:
-            return []
-        inflight_bytes = self.inflight_bytes + self.window.abandoned_bytes
-        ordered, refused = self.backlog.review(
-            self.waiting, len(self.inflight), inflight_bytes, now
-        )
-        self.waiting = dict.fromkeys(ordered)
-        return self._refuse([*refused])
-
     def abandon(self, pending: Pending) -> None:
         """Drop a command whose caller has left. The next batch acknowledges its sequence, after
         which late copies are ignored.
@@ -185,7 +173,11 @@ class Proposer:
 
     def on_deadline(self, pending: Pending) -> QuorateError:
         """Drop a command that has timed out, and return the error for its caller."""
-        was_crowded_out = pending in self.waiting and self.backlog.is_moving(pending.deadline)
+        backlog, ticket = self.backlog, ticket_of(pending)
+        is_moving = backlog.is_standing and backlog.served_at > ticket.came_at
+        was_crowded_out = is_moving and pending in self.waiting
+        if is_moving and pending.copies:
+            backlog.admission.on_finish(ticket, pending.sent_at, pending.deadline)
         self.abandon(pending)
         self.counters.ended_without_answer += 1
         if pending.copies > 0:
@@ -193,13 +185,11 @@ class Proposer:
         if self.leader is None:
             return self._no_leader_error()
         if was_crowded_out:
-            self.backlog.statistics.refused += 1
-            text = "the Raft group is overloaded: the command was not sent by its deadline"
-            return Overloaded(text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S)
+            return backlog.admission.on_expired(ticket, pending.deadline)
         if pending.refused is not None:
             error = pending.refused.error
             if issubclass(error, Overloaded):
-                return Overloaded(
+                return OverloadTimeout(
                     pending.refused.text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S
                 )
         return ending_error(Failure.TIMEOUT_UNSENT, leader=self.leader, detail=self.why_slow())
@@ -251,7 +241,9 @@ class Proposer:
 
     def _admit(self, session: Session, now: float) -> list[Pending]:
         """Move the commands that fit the window from `waiting` to `inflight`, and number them."""
-        limits = self.limits
+        limits, backlog = self.limits, self.backlog
+        if backlog.is_standing and now >= backlog.reorder_at:
+            self.waiting = dict.fromkeys(backlog.reorder(self.waiting, now))
         room_ops = limits.inflight_ops_max - len(self.inflight)
         ahead_bytes = self.inflight_bytes + self.window.abandoned_bytes
         room_bytes = self.window.size_bytes - ahead_bytes
@@ -260,11 +252,17 @@ class Proposer:
         is_free = not inflight and (not ahead_bytes or now >= self.sent_at + limits.silence_s)
         sequence = session.next_sequence
         admitted: list[Pending] = []
+        late: Ended = []
         moved_bytes = 0
         for pending in self.waiting:
             size_bytes = pending.size_bytes
             if room_ops <= 0 or (room_bytes < size_bytes and (admitted or not is_free)):
                 break
+            if backlog.is_standing and (
+                refusal := backlog.admission.on_start(ticket_of(pending), now)
+            ):
+                late.append((pending, refusal))
+                continue
             room_ops -= 1
             room_bytes -= size_bytes
             moved_bytes += size_bytes
@@ -273,6 +271,8 @@ class Proposer:
             inflight[sequence] = pending
             sequence += 1
             admitted.append(pending)
+        if late:
+            self.too_late += self._refuse(late)
         session.next_sequence = sequence
         self.inflight_bytes += moved_bytes
         if admitted:
@@ -283,8 +283,7 @@ class Proposer:
             if self.backlog.is_standing:
                 self.backlog.on_empty()
         else:
-            self.backlog.on_blocked(now)
-            self.lacks_ops = room_ops <= 0
+            backlog.is_standing = True
             for pending in admitted:
                 del self.waiting[pending]
             self.waiting_bytes -= moved_bytes
@@ -342,10 +341,11 @@ class Proposer:
             self.answered_sequence, self.queued_at = settled[-1][0].sequence, now
             latency = now - settled[0][0].sent_at
             self.silence_s = max(0.9 * self.silence_s + 0.4 * latency, 1.5 * latency)
-            is_opening = self.window.on_result(settled[-1][0], now)
+            self.window.on_result(settled[-1][0], now)
+            self.backlog.served_at = now
             if self.backlog.is_standing:
-                is_opening = is_opening and not self.lacks_ops
-                self.backlog.on_served(len(settled), freed_bytes, now, is_opening=is_opening)
+                for pending, _ in settled:
+                    self.backlog.admission.on_finish(ticket_of(pending), pending.sent_at, now)
             if self.again:
                 for pending, _ in settled:
                     self.again.pop(pending.sequence, None)

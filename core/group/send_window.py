@@ -19,8 +19,6 @@ QUEUEING_S: Final = 0.25
 """How long commands may queue on links and on the leader."""
 LATENCY_RATIO: Final = 3
 """The window also covers this multiple of the latency, so that it can grow on slow disks."""
-OPENING_RATIO: Final = 0.75
-"""While commands take less than this share of the window's time, the window still grows."""
 SYNC_DECAY_RATIO: Final = 0.9
 """One quick sync of a slow disk must not close the window."""
 WINDOW_MAX_S: Final = 2.5
@@ -52,8 +50,8 @@ class SendWindow:
         """The size of a batch. A window in one batch would use only one link at a time."""
         return max(self.size_bytes // WINDOW_BATCHES, BATCH_BYTES_MIN)
 
-    def on_result(self, pending: Pending, now: float) -> bool:
-        """Resize the window for a command that was applied. Return whether it is still opening."""
+    def on_result(self, pending: Pending, now: float) -> None:
+        """Resize the window for a command that was applied."""
         if self._abandoned:
             self.on_passed(pending.sequence)
         latency_s = max(now - pending.sent_at, 1e-6)
@@ -68,7 +66,6 @@ class SendWindow:
         assumed_bytes = BYTES_PER_S_MIN * min(QUEUEING_S + LATENCY_RATIO * self._sync_s, window_s)
         size_bytes = max(bytes_per_s * window_s, assumed_bytes, pipeline_bytes)
         self.size_bytes = min(int(size_bytes), self._bytes_max)
-        return self.size_bytes < self._bytes_max and latency_s < OPENING_RATIO * window_s
 
     def on_abandoned(self, pending: Pending) -> None:
         """Count a command until it or a later one is applied."""

@@ -184,11 +184,12 @@ class Submitter:
             self.deadlines.wake()
 
     def _send(self, now: float) -> None:
-        if self.proposer.backlog.is_standing:
-            self._end(self.proposer.review(now))
         for batch in self.proposer.take(now):
             data = self.encode(batch.session, batch.ack_low, batch.commands())
             self.driver.submit(data, _RefusalCallback(self, batch))
+        if self.proposer.too_late:
+            self._end(self.proposer.too_late)
+            self.proposer.too_late.clear()
 
     def on_refused(self, batch: Batch, refusal: Any) -> None:
         self._end(self.proposer.on_refused(batch, refusal, self.clock.monotonic()))

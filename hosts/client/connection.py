@@ -18,7 +18,7 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core import codec, tracing
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     ConfigError,
@@ -28,6 +28,7 @@ from quorate.core.errors import (
     QuorateError,
     RemovedFromCluster,
     Stopped,
+    Timeout,
     Unavailable,
     UsageError,
 )
@@ -38,7 +39,7 @@ from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.client import frames
-from quorate.hosts.client.admission import SendBacklog, work_of
+from quorate.hosts.client.admission import ticket_of
 from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.values import pack, unpack
@@ -93,7 +94,8 @@ class ClusterLink:
         self._open: dict[int, PendingCall] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
-        self._backlog = SendBacklog()
+        self._backlog = Admission("the connection of this client", LineStatistics())
+        self._sent_at = 0.0
         self._sent_on: dict[int, Connection] = {}
         self._to_send = asyncio.Event()
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -163,17 +165,17 @@ class ClusterLink:
         except QuorateError as error:
             exchange.fail(error)
             raise
-        now = self.loop.time()
+        if exchange.id not in self._open:
+            return exchange
+        exchange.size_bytes = len(body)
+        self._open_bytes += len(body)
         if (
             self._unsent
             and not vital
-            and (refusal := self._backlog.admit(exchange, len(body), now))
+            and (refusal := self._backlog.on_arrival(ticket_of(exchange)))
         ):
             exchange.refuse(refusal)
-        elif exchange.id in self._open:
-            exchange.size_bytes = len(body)
-            self._open_bytes += len(body)
-            self._backlog.size_bytes += work_of(exchange)
+        else:
             self._unsent[exchange.id] = body
             self._unsent.move_to_end(exchange.id, last=not vital)
             self._to_send.set()
@@ -185,12 +187,19 @@ class ClusterLink:
             connection.notes.append(frame)
             self._to_send.set()
 
+    def unsent_error(self, call: PendingCall) -> QuorateError:
+        """Return the error for a call that has not been sent by its deadline."""
+        if self._sent_at > call.made_at and not self.last_error:
+            return self._backlog.on_expired(ticket_of(call), self.loop.time())
+        return Timeout(f"{call.what} was not sent: {self.last_error or 'the deadline passed'}")
+
     def forget(self, id_: int) -> None:
         """Remove a call that has ended."""
         exchange = self._open.pop(id_)
         self._open_bytes -= exchange.size_bytes
-        if self._unsent.pop(id_, None) is not None:
-            self._backlog.size_bytes -= work_of(exchange)
+        self._unsent.pop(id_, None)
+        if self._unsent and exchange.sent:
+            self._backlog.on_finish(ticket_of(exchange), exchange.sent_at, self.loop.time())
         self._sent_on.pop(id_, None)
 
     def check(self) -> None:
@@ -366,7 +375,6 @@ class ClusterLink:
             elif self._unsent and not connection.leaving.is_set():
                 id_, body = self._unsent.popitem(last=False)
                 exchange = self._open[id_]
-                self._backlog.size_bytes -= work_of(exchange)
                 if connection.calls is not None and exchange.name not in connection.calls:
                     exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
                     continue
@@ -379,16 +387,20 @@ class ClusterLink:
                         )
                     )
                     continue
-                began = self.loop.time()
+                began = self._sent_at = exchange.sent_at = self.loop.time()
+                if self._backlog.late_flows and (
+                    refusal := self._backlog.on_start(ticket_of(exchange), began)
+                ):
+                    exchange.fail(refusal)
+                    continue
                 left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
                 exchange.sent, self._sent_on[id_] = True, connection
                 await connection.send(
                     frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
                 )
-                if self._unsent:
-                    waiting = map(self._open.__getitem__, self._unsent)
-                    self._backlog.on_sent(exchange, began, self.loop.time(), waiting)
             else:
+                if self._backlog.late_flows:
+                    self._backlog.on_empty(self.loop.time())
                 self._to_send.clear()
                 await self._to_send.wait()
 

@@ -29,8 +29,8 @@ class Carrier(Protocol):
     """The parts of `ClusterLink` that a pending call uses."""
 
     loop: asyncio.AbstractEventLoop
-    last_error: str
 
+    def unsent_error(self, call: PendingCall, /) -> QuorateError: ...
     def note(self, frame: frames.Request) -> None: ...
     def forget(self, id_: int) -> None: ...
 
@@ -52,7 +52,8 @@ class PendingCall:
         self._lasts = lasts
         self.is_waiting = lasts and not changes
         """Whether the request only waits for something, as a watch does."""
-        self.until = link.loop.time() + timeout_s
+        self.made_at = self.sent_at = link.loop.time()
+        self.until = self.made_at + timeout_s
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0
         self.carried = b""
@@ -150,8 +151,7 @@ class PendingCall:
 
     def _on_deadline(self) -> None:
         if not self.sent:
-            why = self._link.last_error or "the deadline passed"
-            self.fail(Timeout(f"{self.what} was not sent: {why}"))
+            self.fail(self._link.unsent_error(self))
         elif not self._lasts:
             self._give_grace()
 

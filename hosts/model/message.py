@@ -47,6 +47,7 @@ class Message:
         "args",
         "body",
         "came_at",
+        "cancel_notice",
         "chain",
         "deadline",
         "degraded",
@@ -98,6 +99,8 @@ class Message:
         """The number under which `origin` waits for the answer."""
         self.came_at = 0.0
         """When it reached the mailbox (monotonic)."""
+        self.cancel_notice: Callable[[], None] | None = None
+        """Must be called when it leaves the mailbox: see `RefusalNotice`."""
         self.timing: Timing | None = None
         """The statistics in which its outcome is recorded."""
         self.hops = 0

@@ -8,16 +8,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from quorate.chaos.virtual.overload.configuration import Scenario
+from quorate.core.admission import SUSTAINED_S
 from quorate.core.errors import NotCommitted, Overloaded, QuorateError
 from quorate.hosts.settings.config import Settings
 
 GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, QUICK_SHARE_MIN = 0.8, 0.9, 0.8
 QUICK_S = 1.0
-BACKLOG_S_MAX = 3 * Settings().timeout_s
-"""The most work that a waiting line may hold, in seconds at the measured capacity.
-
-A line's first estimate is halved on purpose, and turn times vary.
-"""
+BACKLOG_S_MAX = 1.5 * Settings().timeout_s
+"""A waiting line may hold the calls that arrive in this time, because they arrive unevenly."""
 MAY_FAIL = ("burst", "recovery")
 """The phases in which a call may fail."""
 
@@ -77,7 +75,7 @@ class Checker:
         """Yield a message for each target that was missed. All calls must have ended."""
         if self.goodput < GOODPUT_SHARE_MIN * self.capacity:
             yield f"the goodput was {self.goodput / self.capacity:.0%} of the capacity"
-        if self.backlog > BACKLOG_S_MAX * self.capacity:
+        if self.backlog > BACKLOG_S_MAX * self.capacity * self.scenario.load:
             yield f"a waiting line held {self.backlog / self.capacity:.0f} s of work"
         failed = [call for call in self.calls + self.probes if call.error]
         for phase in dict.fromkeys(call.phase for call in failed if call.phase not in MAY_FAIL):
@@ -94,7 +92,7 @@ class Checker:
             yield f"{len(bare)} refusals had no retry_after, first {bare[0]}"
         # Calls that were already waiting when their line found itself overloaded are refused late.
         noticed_at = {call.caller: call.ended for call in sorted(refused, key=lambda c: -c.ended)}
-        later = [call for call in refused if call.began >= noticed_at[call.caller]]
+        later = [call for call in refused if call.began >= noticed_at[call.caller] + SUSTAINED_S]
         quick = sum(call.ended - call.began <= QUICK_S for call in later)
         # With `retry=`, the caller asks to back off before it sees a refusal.
         if not self.scenario.retry and quick < QUICK_SHARE_MIN * len(later):

@@ -11,12 +11,13 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.admission import FULL_RETRY_AFTER_S, LineStatistics
+from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
@@ -34,7 +35,7 @@ from quorate.core.errors import (
 from quorate.core.tasks import start_task
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
-from quorate.hosts.agents.activation.admission import STANDING_S, MailboxAdmission
+from quorate.hosts.agents.activation.admission import STANDING_S, RefusalNotice, ticket_of
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
 from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox
@@ -159,7 +160,7 @@ class Activation:
     """The place of its latest task in the gate's queue, in cycles."""
     cpu_s: float = 0.0
     """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
-    _backlog: MailboxAdmission | None = None
+    _backlog: Admission | None = None
     _pump: asyncio.Task[None] | None = None
     _wake: asyncio.Future[None] | None = None
     _still: asyncio.Future[None] | None = None
@@ -239,7 +240,7 @@ class Activation:
     # --- messages ---------------------------------------------------------------------------------
 
     def accept(self, message: Message) -> None:
-        """Put a message into the mailbox, or fail an ask that would miss its deadline there.
+        """Put a message into the mailbox, or fail an ask that overload keeps out.
 
         Raises `MailboxFull`, `CircularAsk`, `Fenced`.
         """
@@ -253,8 +254,10 @@ class Activation:
         has_terms = message.options or self.cls.terms
         if has_terms and message.kind == "ask" and not self.host.on_asked(self, message):
             return
-        if (self._backlog is not None or self._pace.closed) and not self._admit(message):
+        if self.queue and (self._backlog or self._pace.is_saturated) and not self._admit(message):
             return
+        if message.origin is not None and (self.queue or self.turn or self._pace.closed):
+            self._plan_notice(message)
         if self.queue is EMPTY:
             self.queue = deque[Message]()
         has_priority = message.options is not None and "priority" in message.options
@@ -268,14 +271,37 @@ class Activation:
         if wake is not None and not wake.done():
             wake.set_result(None)
 
+    def _admission(self) -> Admission:
+        if self._pace.is_saturated and not 0 < self.cpu_s < ASK_S:  # short turns hardly wait for it
+            return self._pace.admission
+        if self._backlog is None:
+            self._backlog = Admission(f"agent {self.name!r}", self.host.mailboxes)
+        return self._backlog
+
     def _admit(self, message: Message) -> bool:
-        """Fail a message that would wait too long for the host or the agent, or return True."""
-        refusal = self._pace.admit(self, message)
-        if refusal is None and self._backlog is not None:
-            refusal = self._backlog.admit(message, message.came_at)
-        if refusal is not None:
+        """Fail an ask that may not join the mailbox, or return True."""
+        if refusal := self._admission().on_arrival(ticket_of(message)):
             message.fail(refusal)
         return refusal is None
+
+    def _plan_notice(self, message: Message) -> None:
+        if (notice_at := ticket_of(message).notice_at) < math.inf:
+            deadlines = self.host.context.group.deadlines
+            message.cancel_notice = RefusalNotice(
+                message, self.refusal_of, deadlines, notice_at
+            ).cancel
+
+    def refusal_of(self, message: Message) -> QuorateError | None:
+        """Return the error for an ask that has not started in time, if other turns are the cause.
+
+        If no turn has ended meanwhile, the agent hangs, which the caller's breaker must notice.
+        """
+        ticket = ticket_of(message)
+        if not message.came_at or ticket.deadline == math.inf or self.paused or not self.holds:
+            return None
+        if not self.at_gate and self.last_active <= message.came_at:
+            return None
+        return self._admission().on_expired(ticket, self.host.now())
 
     def _overflow(self, message: Message) -> None:
         parked_max = self.host.context.settings.parked_messages_max
@@ -317,6 +343,8 @@ class Activation:
     def overtake(self, message: Message) -> None:
         """Start a waiting ask for which `may_overtake` is true."""
         self.queue.remove(message)
+        if message.cancel_notice is not None:
+            message.cancel_notice()
         self._begin_shared(message, self.cls.methods[message.method])
 
     def post(
@@ -397,8 +425,9 @@ class Activation:
             if not queue or self.paused or not self.holds:
                 if not queue:
                     queue = self.queue = EMPTY
-                if self._backlog is not None and not self._backlog.on_idle(now()):
-                    self._backlog = None
+                if self._backlog is not None:
+                    self._backlog.on_empty(now())
+                    self._backlog = self._backlog if self._backlog.late_flows else None
                 self._wake = host.context.loop.create_future()
                 await self._wake
                 self._wake = None
@@ -409,6 +438,8 @@ class Activation:
                 entered = True
                 continue
             message = queue.popleft()
+            if message.cancel_notice is not None:
+                message.cancel_notice()
             method = None if message.work is not None else self.cls.methods.get(message.method)
             has_backlog = self._backlog is not None or at - message.came_at > STANDING_S
             if (
@@ -435,7 +466,6 @@ class Activation:
                     if not pace.closed:  # these calls wait instead of computing
                         self.cpu_s *= 1 - SMOOTHING_RATIO
             else:
-                pace.started += 1
                 await self._exclusive(message, method, at)
             if self._stop_reason is not None:
                 host.on_stops_itself(self, self._stop_reason)
@@ -444,10 +474,9 @@ class Activation:
                 await asyncio.sleep(self.throttle_s)
 
     def _sheds(self, message: Message, at: float) -> bool:
-        """Refuse the waiting asks that would be late, and return whether `message` is one."""
-        if self._backlog is None:
-            self._backlog = MailboxAdmission(self.name, self.host.mailboxes)
-        self._backlog.on_turn(message, self.queue, at)
+        """Fail an ask whose turn has come too late, and return whether it has ended."""
+        if refusal := self._admission().on_start(ticket_of(message), at):
+            message.fail(refusal)
         return message.ended
 
     def _is_late(self, message: Message, at: float) -> bool:
@@ -578,6 +607,8 @@ class Activation:
         if at > pace.until and pace.asked:
             pace.closed = True
         self.busy_s += at - began
+        if self._backlog or pace.is_saturated:
+            self._admission().on_finish(ticket_of(message), began, at)
         if message.timing is not None:
             message.timing.add(at - message.came_at, ok)
         self._end(message, ok, value)
@@ -718,8 +749,8 @@ class Activation:
         if message.chain:  # the caller's task may have created this one
             belong_to(self)
         now, pace, ok = self.host.now, self._pace, False
+        at = began = now()
         try:
-            at = now()
             if at > pace.ask_at or pace.closed or self.at_gate:
                 await pace.enter(self, at)
                 at = now()
@@ -728,7 +759,6 @@ class Activation:
             turn.started_at = at
             run = self._run if message.options is None and not in_use() else self._run_seen
             work, meter = run(turn, message, method), self.meter
-            pace.started += 1
             if pace.closed or self.cpu_s > ASK_S or len(self.shared_turns) > 1:
                 work = pace.drive(self, turn, work)
             ok, value = True, await (work if meter is None else meter.drive(work))
@@ -746,6 +776,8 @@ class Activation:
             turn.close()
             self.shared_turns.pop(turn, None)
             at = self.last_active = now()
+            if self._backlog or pace.is_saturated:
+                self._admission().on_finish(ticket_of(message), began, at)
             if message.timing is not None:
                 message.timing.add(at - message.came_at, ok)
             if at > pace.until and pace.asked:
@@ -882,6 +914,9 @@ class Activation:
         """Remove and return the messages that have not started, in order."""
         taken = [message for message in self.queue if not message.ended]
         self.queue.clear()
+        for message in taken:
+            if message.cancel_notice is not None:
+                message.cancel_notice()
         return taken
 
     def drop(self, happening: LifecycleEvent | None) -> list[Message]:

@@ -1,6 +1,6 @@
 """Named, bounded thread pools for blocking methods.
 
-Each pool limits its running and its waiting calls, so slow work delays only its own pool (a
+Each pool limits its running calls, so slow work delays only its own pool (a
 bulkhead). A thread cannot be interrupted. An agent that stays on this host waits for its thread to
 finish, and an agent that has left does not.
 """
@@ -10,22 +10,21 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextvars import copy_context
 from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
-from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, ServiceTime
+from quorate.core.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
-from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.hosts.agents.activation.admission import ticket_of
 from quorate.hosts.model.blocking import THREADS, PoolOptions
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.turn import current_turn
 
 CONCURRENCY: Final = 8
 """The default size of a pool."""
-WAITING_CALLS_MAX: Final = 1024
 
 
 class PoolAgent(Protocol):
@@ -38,16 +37,20 @@ class PoolAgent(Protocol):
 
 
 class _Job:
-    __slots__ = ("body", "deadline", "done", "running")
+    __slots__ = ("began", "body", "done", "running", "ticket")
 
-    def __init__(self, body: Callable[[], Any], done: asyncio.Future[tuple[bool, Any]]) -> None:
+    def __init__(
+        self, body: Callable[[], Any], done: asyncio.Future[tuple[bool, Any]], now: float
+    ) -> None:
         self.body = body
         self.done = done
         """(whether it returned, what it returned or raised)."""
-        self.running = False
+        self.running, self.began = False, now
         turn = current_turn.get()
         is_awaited = turn is not None and turn.in_user_code and not turn.closed
-        self.deadline = deadline_of(turn.message) if turn and is_awaited else math.inf
+        self.ticket = (
+            ticket_of(turn.message) if turn and is_awaited else Ticket(None, now, math.inf)
+        )
 
 
 class Pool:
@@ -56,33 +59,28 @@ class Pool:
     def __init__(self, name: str, owner: Pools) -> None:
         self._owner = owner
         self._admission = Admission(f"the thread pool {name!r}", owner.lines)
-        self._service = ServiceTime()
-        self._served_at = 0.0
         self.name = name
         self.concurrency = CONCURRENCY
         self._threads = 0
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
         """The jobs that are ready for the threads."""
-        self._waiting: deque[_Job] = deque()
+        self._waiting: OrderedDict[_Job, asyncio.TimerHandle | None] = OrderedDict()
+        """The jobs that wait for a thread, each with the timer that refuses it."""
         self._running = 0
         self._counts = {"runs": 0, "refused": 0}
 
     async def run(self, body: Callable[[], Any], user: PoolAgent) -> Any:
-        """Run `body()` in a thread. Raises `Overloaded` if it would wait too long."""
+        """Run `body()` in a thread. Raises `Overloaded` if none is free in time."""
         context = copy_context()
-        job = _Job(lambda: context.run(body), self._owner.loop.create_future())
-        if refusal := self._admit(job, self._owner.now()):
-            self._refuse(job, refusal)
-        else:
-            self._waiting.append(job)
-            self._begin()
+        job = _Job(lambda: context.run(body), self._owner.loop.create_future(), self._owner.now())
+        self._add(job)
         cancelled: asyncio.CancelledError | None = None
         while not job.done.done():
             try:
                 await asyncio.wait((job.done,))
             except asyncio.CancelledError as error:
                 if not job.running and not job.done.done():
-                    self._waiting.remove(job)
+                    self._remove(job)
                 if not job.running or not user.alive:
                     raise
                 cancelled = error
@@ -93,59 +91,57 @@ class Pool:
             return value
         raise value if isinstance(value, Exception) else as_agent_error(value)
 
-    def _admit(self, job: _Job, now: float) -> Overloaded | None:
-        if self._running >= self.concurrency and len(self._waiting) >= WAITING_CALLS_MAX:
-            self._owner.lines.refused += 1  # `Admission` counts only its own refusals
-            return Overloaded(
-                f"the thread pool {self.name!r} is full ({self.concurrency} calls running, "
-                f"{WAITING_CALLS_MAX} waiting); the call was not started",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
+    def _add(self, job: _Job) -> None:
+        if not self._waiting and self._running < self.concurrency:
+            self._start(job)
+        elif self._waiting and (refusal := self._admission.on_arrival(job.ticket)):
+            self._refuse(job, refusal)
+        elif job.ticket.deadline == math.inf:
+            self._waiting[job] = None
+        else:  # its turn has begun, so at the deadline the caller would report an unknown outcome
+            wait_s = job.ticket.notice_at - self._owner.now()
+            self._waiting[job] = self._owner.loop.call_later(wait_s, self._expire, job)
+
+    def _remove(self, job: _Job) -> None:
+        if timer := self._waiting.pop(job):
+            timer.cancel()
         if not self._waiting:
-            self._served_at = now
-        unit_s = self._service.unit_s(now)
-        wait_s, cost_s = len(self._waiting) * unit_s, self.concurrency * unit_s
-        return self._admission.check(now, None, wait_s, cost_s, job.deadline)
+            self._admission.on_empty(self._owner.now())
+
+    def _expire(self, job: _Job) -> None:
+        self._refuse(job, self._admission.on_expired(job.ticket, self._owner.now()))
+        self._remove(job)
 
     def _refuse(self, job: _Job, error: Overloaded) -> None:
         self._counts["refused"] += 1
         job.done.set_result((False, error))
 
-    def _begin(self) -> None:
-        while self._waiting and self._running < self.concurrency:
-            job = self._waiting.popleft()
-            job.running = True
-            self._running += 1
-            self._counts["runs"] += 1
-            if not self._owner.has_threads:
-                self._owner.loop.call_soon(lambda job=job: self._end(job, *_outcome(job)))
-                continue
-            if self._threads < self._running:
-                self._threads += 1
-                name = f"quorate pool {self.name} {self._threads}"
-                # A daemon thread, so that a blocked method cannot keep the process from exiting.
-                threading.Thread(target=self._work, name=name, daemon=True).start()
-            self._jobs.put(job)
-
-    def _end(self, job: _Job, returned: bool, value: Any) -> None:
-        self._running -= 1
-        job.done.set_result((returned, value))
-        if self._waiting:
-            self._review(self._owner.now())
-        self._begin()
-
-    def _review(self, now: float) -> None:
-        """Record that a thread has become free, and refuse the waiting jobs that would be late."""
-        service, began, self._served_at = self._service, self._served_at, now
-        service.observe(began, now, 1)
-        if now < self._admission.review_at or not (unit_s := service.unit_s(now)):
+    def _start(self, job: _Job) -> None:
+        job.running, job.began = True, self._owner.now()
+        self._running += 1
+        self._counts["runs"] += 1
+        if not self._owner.has_threads:
+            self._owner.loop.call_soon(lambda: self._end(job, *_outcome(job)))
             return
-        line = ((job, None, unit_s, job.deadline) for job in self._waiting)
-        ahead_s = (self.concurrency - 1) * unit_s
-        refused = self._admission.review(now, line, ahead_s=ahead_s, is_proven=service.is_proven)
-        for job, error in refused:
-            self._refuse(job, error)
-        self._waiting = deque(job for job in self._waiting if not job.done.done())
+        if self._threads < self._running:
+            self._threads += 1
+            name = f"quorate pool {self.name} {self._threads}"
+            # A daemon thread, so that a blocked method cannot keep the process from exiting.
+            threading.Thread(target=self._work, name=name, daemon=True).start()
+        self._jobs.put(job)
+
+    def _end(self, ended: _Job, returned: bool, value: Any) -> None:
+        self._running -= 1
+        ended.done.set_result((returned, value))
+        now = self._owner.now()
+        self._admission.on_finish(ended.ticket, ended.began, now)
+        while self._waiting and self._running < self.concurrency:
+            job = next(iter(self._waiting))
+            if refusal := self._admission.on_start(job.ticket, now):
+                self._refuse(job, refusal)
+            else:
+                self._start(job)
+            self._remove(job)
 
     def _work(self) -> None:
         """Run jobs one at a time. This is the main function of each thread."""

@@ -13,18 +13,13 @@ the gate after each `await`, because it may do its computing there.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from typing import Any, Final, Protocol
 
-from quorate.core.admission import Admission, LineStatistics, ServiceTime
-from quorate.core.errors import Overloaded
-from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.core.admission import Admission, LineStatistics
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
-from quorate.hosts.agents.activation.priority_mailbox import RANKS, rank_of
-from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn
 
 ROUND_S: Final = 0.02
@@ -36,14 +31,11 @@ SMOOTHING_RATIO: Final = 0.1
 """The weight of the latest turn in an estimate."""
 CPU_MIN_S: Final = 20e-6
 """What the shortest turn is charged, so that every cycle ends."""
-NEW_CALLS_MAX: Final = 8
-"""How many calls of an agent count until one is measured, because they may all be short."""
 
 
 class GatedAgent(Protocol):
     """An agent, as the gate sees it. `Activation` describes the attributes."""
 
-    queue: deque[Message]
     at_gate: int
     finish_tag: float
     cpu_s: float
@@ -71,8 +63,6 @@ class TurnGate:
     """The virtual time of the fair queue."""
     _cpu_s: float = 0.0
     """The mean event loop time of recent turns."""
-    _load: tuple[int, float] | None = None
-    """How many agents wait, and their work in turns. It is counted once per round."""
     _round_at: float = float("-inf")
     _round_turns: float = 1.0
     ask_at: float = float("-inf")
@@ -81,36 +71,13 @@ class TurnGate:
     """Whether a probe is waiting for the next loop iteration."""
     closed: bool = False
     statistics: LineStatistics = field(default_factory=LineStatistics)
-    _service: ServiceTime = field(default_factory=ServiceTime)
-    started: int = 0
-    """How many turns have begun in this round."""
-
-    _admission: Admission = field(init=False)
+    admission: Admission = field(init=False)
+    """Decides for all mailboxes while the host is saturated, because they then form one line."""
+    is_saturated: bool = False
+    """Whether turns of several agents were waiting when this round began."""
 
     def __post_init__(self) -> None:
-        self._admission = Admission("the host of the agent", self.statistics)
-
-    def admit(self, agent: GatedAgent, message: Message) -> Overloaded | None:
-        """Decide whether other agents' turns leave enough time for a message that arrives.
-
-        Args:
-            agent: The agent that receives the message. `MailboxAdmission` judges its own turns.
-            message: The message, which is not in the mailbox yet.
-
-        Returns:
-            The error for the caller, or None if the message is admitted.
-        """
-        now = message.came_at
-        if self._load is None:
-            waiting = {entry[3] for entry in self._waiting}
-            self._load = len(waiting), sum(map(self._turns_of, waiting))
-        agents, all_turns = self._load
-        ahead = 0 if rank_of(message) == RANKS["high"] else len(agent.queue) + agent.at_gate
-        # The others get a turn in each cycle that this call waits, until they have no calls left.
-        cycles = max(ahead, 1) * self._cost(agent.cpu_s)
-        turns = min(cycles * (agents - bool(agent.at_gate)), all_turns - self._turns_of(agent))
-        turn_s, deadline = self._service.unit_s(now), deadline_of(message)
-        return self._admission.check(now, message.method, turns * turn_s, turn_s, deadline)
+        self.admission = Admission("the host of the agent", self.statistics)
 
     async def enter(self, agent: GatedAgent, at: float, cpu_s: float = 0.0) -> None:
         """Wait until an agent may run its next step.
@@ -176,11 +143,6 @@ class TurnGate:
         """Return the share of a cycle that this much time is charged. Unknown times cost one."""
         return cpu_s / self._cpu_s if 0 < cpu_s < self._cpu_s else 1.0
 
-    def _turns_of(self, agent: GatedAgent) -> float:
-        """Return the waiting work of an agent, in mean turns."""
-        calls = len(agent.queue) + agent.at_gate
-        return calls * self._cost(agent.cpu_s) if agent.cpu_s else min(calls, NEW_CALLS_MAX)
-
     def _ask(self, at: float) -> None:
         """Schedule a probe that detects the next loop iteration."""
         self.ask_at = at + ASK_S
@@ -192,13 +154,12 @@ class TurnGate:
     def _on_round(self) -> None:
         """Admit the next round of turns, now that all ready callbacks have run."""
         self.asked = self.closed = False
-        started, self.started = self.started, 0
-        self._load = None
+        self.is_saturated = bool(self._waiting) and len(self._waiting) > self._waiting[0][3].at_gate
         if not self._waiting:
+            if self.admission.late_flows:
+                self.admission.on_empty(self._now())
             return
         now = self._now()
-        if self.until <= self._round_at + ROUND_S:  # the previous round came from the queue too
-            self._service.observe(self._round_at, now, started)
         # Growth is limited, because turns that are let in too early leave the queue uncounted.
         expected = self._round_turns * ROUND_S / max(now - self._round_at, ROUND_S / 2)
         self._round_turns = min(ROUND_TURNS_MAX, max(1.0, expected))

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import Final
 
-from quorate.core.admission import (
-    LINK_MARGIN_RATIO,
-    Admission,
-    LineStatistics,
-    ServiceTime,
-    flow_by_size,
-)
+from quorate.core.admission import LineStatistics
 from quorate.core.errors import Overloaded
+from quorate.core.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 
 SMALL_BYTES: Final = 1024
 """A smaller call may use the margin that the others leave."""
 
 
-class LinkAdmission:
+class LinkBacklog:
     """Treats the agent messages that are queued on one link as a waiting line.
 
     Args:
@@ -32,8 +26,8 @@ class LinkAdmission:
         self, peer: str, queued_bytes: Callable[[], int], statistics: LineStatistics
     ) -> None:
         self._queued_bytes = queued_bytes
-        self._admission = Admission(f"the link to host {peer!r}", statistics)
-        self._service = ServiceTime(is_reviewed=False)
+        self._admission = LinkAdmission(f"the link to host {peer!r}", statistics)
+        self._speed = LinkSpeed()
         self._size_bytes, self._measured_at = 0, 0.0
         self.wait_s = 0.0
         """How long a message could expect to wait at the last `measure`."""
@@ -42,16 +36,15 @@ class LinkAdmission:
         """Return the size of the backlog. Call this before and after adding to it."""
         size_bytes = self._queued_bytes()
         if self._size_bytes and size_bytes:  # otherwise the link has been idle for a while
-            self._service.observe(self._measured_at, now, max(0, self._size_bytes - size_bytes))
+            self._speed.observe(self._measured_at, now, max(0, self._size_bytes - size_bytes))
         self._size_bytes, self._measured_at = size_bytes, now
-        self.wait_s = size_bytes * self._service.unit_s(now)
+        self.wait_s = size_bytes * self._speed.byte_s(now)
         return size_bytes
 
     def admit(self, method: str, size_bytes: int, deadline: float, now: float) -> Overloaded | None:
-        """Return the error for a call that would miss its deadline, or None."""
+        """Return the error for a call that would be late, or None. A reply's size is given as 0."""
         self.measure(now)
-        cost_s = size_bytes * self._service.unit_s(now)
-        if size_bytes > SMALL_BYTES and deadline < math.inf:
-            cost_s += (deadline - now) * LINK_MARGIN_RATIO
-        flow = flow_by_size(method, size_bytes)
-        return self._admission.check(now, flow, self.wait_s, cost_s, deadline)
+        needs_s = self.wait_s and self.wait_s + size_bytes * self._speed.byte_s(now)
+        is_small = 0 < size_bytes <= SMALL_BYTES
+        flow = None if is_small else flow_by_size(method, size_bytes)
+        return self._admission.check(now, flow, needs_s, deadline)

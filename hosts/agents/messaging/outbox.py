@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.admission import LineStatistics
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.messaging.congestion import LinkAdmission
+from quorate.hosts.agents.messaging.congestion import LinkBacklog
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.context import AgentContext
 
@@ -107,7 +107,7 @@ class Outbox:
         self._buffered_bytes: dict[str, int] = {}
         self._in_bulk: set[str] = set()
         """The peers whose last batch went into the bulk lane."""
-        self.congested: dict[str, LinkAdmission] = {}
+        self.congested: dict[str, LinkBacklog] = {}
         """The links that could not take the last batch at once."""
         self.links = LineStatistics()
         self._planned = False
@@ -151,7 +151,7 @@ class Outbox:
         self._context.flush()
         for peer in by_peer:
             if peer not in self.congested and self._queued_bytes(peer):
-                self.congested[peer] = LinkAdmission(
+                self.congested[peer] = LinkBacklog(
                     peer, partial(self._queued_bytes, peer), self.links
                 )
         if self.congested:

@@ -1,4 +1,4 @@
-"""An overloaded agent answers as many calls as it can, and refuses the others at once."""
+"""An overloaded agent answers as many calls as it can, and refuses the others."""
 
 import asyncio
 from itertools import count
@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.core.admission import ServiceTime
+from quorate.core.admission import Admission
 from quorate.hosts.agents.messaging.breakers import Breakers
 from tests.combined.overload.load import (
     Worker,
@@ -56,8 +56,9 @@ def test_goodput_holds_and_calls_succeed_after_the_burst(hosts, factor):
     assert after.keys() == {"ok"}
 
 
-def test_injected_bug_without_an_estimate_the_agent_answers_nobody(monkeypatch):
-    monkeypatch.setattr(ServiceTime, "unit_s", lambda self, now: 0.0)
+def test_injected_bug_without_refusals_the_agent_answers_nobody(monkeypatch):
+    for event in ("on_arrival", "on_start", "on_expired"):
+        monkeypatch.setattr(Admission, event, lambda *_: None)
     monkeypatch.setattr(Breakers, "check", lambda *_: None)
     burst, _ = with_agent(sustained(10))
     assert burst["ok"] < 0.6 * 200
@@ -76,7 +77,7 @@ def test_a_burst_that_fits_its_deadline_is_not_refused(hosts):
 
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.runner(run=with_agent, forward=["hosts"])
-async def test_the_excess_of_a_sudden_burst_is_refused_quickly_and_never_runs(
+async def test_the_excess_of_a_sudden_burst_is_refused_in_time_and_never_runs(
     agent, cluster, /, hosts
 ):
     tags = count()
@@ -84,7 +85,7 @@ async def test_the_excess_of_a_sudden_burst_is_refused_quickly_and_never_runs(
     await asyncio.sleep(1)  # tidy-ok: virtual time
     seen = await agent.tags()
     assert counted(outcomes)["ok"] >= 94
-    assert slowest_s(outcomes, "Overloaded") < 2
+    assert counted(outcomes)["Overloaded"] >= 398
     assert seen == [tag for tag, (name, _) in enumerate(outcomes) if name != "Overloaded"]
 
 
