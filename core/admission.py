@@ -19,7 +19,8 @@ from quorate.core.overload_errors import OverloadTimeout
 
 SPARE_RATIO: Final = 0.1
 """A line refuses nothing while its calls finish with this share of their timeout to spare."""
-MARGIN_RATIO_MAX: Final = 0.8
+FIRST_MARGIN_RATIO, PIPELINE_MARGIN_RATIO, MARGIN_RATIO_MAX = 0.025, 0.5, 0.8
+"""Limits on the margin, as shares of the timeout. It begins small, because slow calls may end."""
 DECAY_RATIO: Final = 0.95
 """How much of a slow call's duration is remembered after each further call."""
 SUSTAINED_S: Final = 1.0
@@ -145,12 +146,14 @@ class Admission:
             return
         if self._is_pipelined and ticket.deadline - now < SPARE_RATIO * ticket.timeout_s:
             flow = self._mark_late(ticket, now)
-            flow.margin_ratio = 0.5
+            flow.margin_ratio = PIPELINE_MARGIN_RATIO
         elif now >= ticket.notice_at:
             flow = self._mark_late(ticket, now)
             # One stall makes all running calls late, and counts once.
             if began >= flow.raised_at:
-                flow.margin_ratio = min(max(2 * flow.margin_ratio, SPARE_RATIO), MARGIN_RATIO_MAX)
+                flow.margin_ratio = min(
+                    2 * flow.margin_ratio or FIRST_MARGIN_RATIO, MARGIN_RATIO_MAX
+                )
                 flow.raised_at = now
         if flow is not None:
             flow.service_s = max(service_s, DECAY_RATIO * flow.service_s)

@@ -23,8 +23,7 @@ from quorate.consistency.events.event import (
 )
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.core import codec
-from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.errors import LimitExceeded, Overloaded, QuorateError, Stopped, Timeout
+from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
@@ -32,7 +31,6 @@ from quorate.core.machine.machine import Machine
 
 BATCH_EVENTS_MAX = 60
 BATCH_BYTES_MAX = 512 * 1024
-WAITING_EVENTS_MAX = 10_000
 CLOSE_TO_DEADLINE_S = 0.005
 
 
@@ -124,11 +122,6 @@ class StrongStrand:
         size_bytes = len(codec.encode_value(to_row(event))) + 256
         if size_bytes > limits.VALUE_BYTES_MAX:
             raise LimitExceeded(f"the event has over {limits.VALUE_BYTES_MAX} bytes")
-        if len(self._queue) >= WAITING_EVENTS_MAX:
-            raise Overloaded(
-                f"{WAITING_EVENTS_MAX} events are waiting to be appended here; slow down",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
         until = group.clock.monotonic() + group.seconds(timeout)
         loop = group.own_loop
         waiting = _PendingAppend(event, expected, until, size_bytes, loop.create_future())

@@ -148,6 +148,11 @@ class Writer:
         if self.before_first_update is not None:
             self.before_first_update()
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether updates that can wait should do so, and leave room for those of turns."""
+        return self.unsynced_bytes > self.config.unsynced_bytes_max // 2 and not self.log.full
+
     def _disk_is_behind(self) -> Overloaded:
         return Overloaded(
             f"{self.unsynced_bytes} bytes are waiting for this host's disk; slow down",

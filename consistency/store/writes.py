@@ -28,6 +28,7 @@ from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
 from quorate.core import codec
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     NoLeader,
     NoQuorum,
@@ -42,6 +43,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.machine.results import FAILED
+from quorate.core.overload_errors import OverloadTimeout
 
 # --------------------------------------------------------------------------------------------------
 # Delays the first updates after a restart briefly, so that the host can keep its actor.
@@ -428,6 +430,8 @@ class Writes:
         past = wanted.after
         if not wanted.durable:
             await plane.may_be_volatile(wanted.until)
+        if plane.replica.writer.is_behind:
+            await self._wait_for_disk(wanted.until)
         own = plane.replica.actor  # the sequence number implies this actor's earlier updates
         deps = {actor: seq for actor, seq in past.vector.items() if actor != own}
         if past.strong:
@@ -471,6 +475,14 @@ class Writes:
             Past(vector, 0, stamp),
             plane.keyring,
         )
+
+    async def _wait_for_disk(self, until: float) -> None:
+        """Wait until this host has room for another unsynced update. Raises `Overloaded`."""
+        plane, writer = self._plane, self._plane.replica.writer
+        if not await plane.notification.until(lambda: not writer.is_behind, until):
+            plane.check()
+            text = f"{writer.unsynced_bytes} bytes are waiting for this host's disk; slow down"
+            raise OverloadTimeout(text, retry_after=FULL_RETRY_AFTER_S)
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""

@@ -22,8 +22,7 @@ class ProposerLimits:
     inflight_bytes_max: int = 16 * 1024 * 1024
     command_bytes_max: int = 4 * 1024 * 1024
     """The largest command that the leader accepts (`RaftConfig.batch_bytes_max`)."""
-    waiting_ops_max: int = 65_536
-    waiting_bytes_max: int = 64 * 1024 * 1024
+    waiting_ops_max: int = 1_000_000
     silence_s: float = 0.5
     """A command without an answer for this long is sent again."""
     leader_wait_s: float = 3.0

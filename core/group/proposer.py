@@ -21,7 +21,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -119,37 +118,26 @@ class Proposer:
             refusal := self.backlog.admission.on_arrival(ticket_of(pending))
         ):
             raise refusal
-        ended: Ended = []
-        if (
-            len(self.waiting) >= limits.waiting_ops_max
-            or self.waiting_bytes + pending.size_bytes > limits.waiting_bytes_max
-        ):
-            ended = self._make_room(pending)
+        ended = self._make_room(pending) if len(self.waiting) >= limits.waiting_ops_max else []
         self.counters.submitted += 1
         self.waiting[pending] = None
         self.waiting_bytes += pending.size_bytes
         return ended
 
     def _make_room(self, pending: Pending) -> Ended:
-        """Refuse the newest commands of the longest flow, so that it cannot lock out the others."""
+        """Refuse the newest command of the longest flow, so that it cannot lock out the others."""
         text = (
             f"{len(self.waiting)} calls with {self.waiting_bytes} bytes are already waiting on "
             "this host; slow down, or raise waiting_ops_max"
         )
-        refusal = partial(Overloaded, text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S)
+        refusal = Overloaded(text, leader=self.leader, retry_after=FULL_RETRY_AFTER_S)
+        self.backlog.statistics.refused += 1
         longest = self.backlog.longest
         if self.backlog.is_standing and flow_of(pending.command) != longest:
-            lacking_bytes = self.waiting_bytes + pending.size_bytes - self.limits.waiting_bytes_max
-            evicted: Ended = []
             for other in islice(reversed(self.waiting), EVICTION_OPS_MAX):
                 if flow_of(other.command) == longest:
-                    evicted.append((other, refusal()))
-                    lacking_bytes -= other.size_bytes
-                    if lacking_bytes <= 0:
-                        self.backlog.statistics.refused += len(evicted)
-                        return self._refuse(evicted)
-        self.backlog.statistics.refused += 1
-        raise refusal()
+                    return self._refuse([(other, refusal)])
+        raise refusal
 
     def _refuse(self, ended: Ended) -> Ended:
         for pending, _ in ended:

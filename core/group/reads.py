@@ -13,9 +13,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.errors import Overloaded, QuorateError
+from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
 from quorate.core.histogram import Histogram
@@ -23,7 +22,6 @@ from quorate.core.histogram import Histogram
 ROUNDS_MAX = 4
 ROUND_SILENCE_S = 0.5
 RETRY_PAUSE_S = 0.02
-READS_WAITING_MAX = 65_536
 
 
 class ReadDriver(Protocol):
@@ -86,7 +84,7 @@ class Reads:
         """Wait until the local state has every write acknowledged before this call, and return the
         index.
 
-        Raises `Timeout`, `NoLeader`, `NoQuorum`, `Stopped` or `Overloaded`.
+        Raises `Timeout`, `NoLeader`, `NoQuorum` or `Stopped`.
         """
         read = self._enter(timeout_s)
         try:
@@ -98,11 +96,6 @@ class Reads:
     def _enter(self, timeout_s: float) -> Read:
         if self._closed is not None:
             raise ending_error(self._closed)
-        if len(self._waiting) >= READS_WAITING_MAX:
-            raise Overloaded(
-                f"{READS_WAITING_MAX} reads are already waiting on this host; slow down",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
         now = self.clock.monotonic()
         read = Read(self, self.make_future(), now)
         read.bucket = self.deadlines.add(now + timeout_s, read)

@@ -44,11 +44,10 @@ PING, COMPARE = "leader.ping", "leader.compare"
 SURVEY, REPLACE = "leader.survey", "leader.replace"
 URGENT_METHODS = frozenset((KEEPALIVE, HEDGE, PING, COMPARE, SURVEY, REPLACE))
 STORE_WRITE = "store.write"
-PENDING_REQUESTS_MAX = 4096
-ANSWERING_REQUESTS_MAX = 256
+ANSWERING_REQUESTS_MAX = 65_536
 DEADLINE_MS_MAX = 24 * 3_600_000
 """The longest timeout of any call. Draining a host can take this long."""
-UNSENT_ANSWERS_MAX = 256
+UNSENT_ANSWERS_MAX = 65_536
 """The maximum number of responses that wait for room on a connection."""
 UNSENT_KEPT_S = 5.0
 """How long a response waits for room on a connection."""
@@ -217,11 +216,6 @@ class PeerRpc:
     def _begin(self, peer: str, method: str, args: list[Any], timeout_s: float) -> _PendingRequest:
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
-        if len(self._asked) >= PENDING_REQUESTS_MAX:
-            raise Overloaded(
-                f"{PENDING_REQUESTS_MAX} requests to other hosts are already pending",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
         asked = _PendingRequest(self, self._next_id, peer, method, self.make_future())
         self._next_id += 1
         self._asked[asked.id] = asked

@@ -21,7 +21,7 @@ from quorate.core.clock import NO_TIMER
 from quorate.core.errors import NotLeader, QuorateError
 from quorate.core.group.cluster_time import ASK_TIME
 from quorate.core.group.group import Group
-from quorate.core.group.rpc import ANSWERING_REQUESTS_MAX, Reply
+from quorate.core.group.rpc import Reply
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import TIME_VERSION
 from quorate.core.machine.timekeeping import TimeRecord
@@ -30,6 +30,7 @@ from quorate.core.version import COMMAND_VERSION
 # --------------------------------------------------------------------------------------------------
 # Decides what the voters' wall clocks say together, and how long the cluster was down.
 
+ASKERS_PER_HOST_MAX: Final = 256
 AGREEMENT_MS: Final = 5000
 """Wall clocks agree if they differ by no more than this."""
 OFFSET_PRECISION_MS: Final = 100
@@ -187,7 +188,7 @@ class TimeKeeper:
         if not self._group.leads:
             reply(NotLeader("this host is not the leader", leader=self._group.leader))
             return
-        self._askers[peer] = [*self._askers.get(peer, ())[-ANSWERING_REQUESTS_MAX:], reply]
+        self._askers[peer] = [*self._askers.get(peer, ())[-ASKERS_PER_HOST_MAX:], reply]
         if self._term and not self._is_ticking:
             self._answer_if_known()
 

@@ -188,7 +188,7 @@ class Settings(PublicApi):
     calls_pending_max: int = 65_536
 
     inflight_ops_max: int = 4096
-    waiting_ops_max: int = 65_536
+    waiting_ops_max: int = 1_000_000
     log_map_bytes_max: int = 64 * 1024**3
     tune_interpreter: bool = False
 

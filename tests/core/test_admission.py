@@ -1,96 +1,118 @@
-"""The admission rule and its estimate, without a cluster."""
+"""The admission rules of lines and links, without a cluster."""
 
 import math
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from quorate.core.admission import (
-    RESERVE_MAX_S,
-    SUSTAINED_REFUSALS,
-    Admission,
-    LineStatistics,
-    ServiceTime,
-)
+from quorate.core.admission import Admission, LineStatistics, Ticket
+from quorate.core.errors import Overloaded, Timeout
+from quorate.core.link_admission import LinkAdmission, LinkSpeed
 
 
-def measured(*took_s):
-    service, now = ServiceTime(), 10.0
-    for one in took_s:
-        service.observe(now, now + one, 1)
-        now += one
-    return service, now
+def ticket(came_at, timeout_s=5, source="work"):
+    return Ticket(source, came_at, came_at + timeout_s)
 
 
-def test_the_service_time_is_unknown_until_there_are_three_samples():
-    service, now = measured(1, 1)
-    assert service.unit_s(now) == 0
-    service.observe(now, now + 1, 1)
-    assert service.unit_s(now + 1) == pytest.approx(1)
+@pytest.fixture
+def line():
+    return Admission("the line", LineStatistics())
 
 
-def test_a_young_estimate_is_optimistic():
-    young, now = measured(*[0.1] * 3)
-    assert 0.05 < young.unit_s(now) < 0.06
-    settled, now = measured(*[0.1] * 17)
-    assert settled.unit_s(now) == pytest.approx(0.1)
+@pytest.fixture
+def overloaded(line):
+    """A line that has been refusing waiting calls from 5 s to 6 s, and now refuses arrivals."""
+    line.on_expired(ticket(0), 5)
+    line.on_expired(ticket(1), 6)
+    assert not line.on_arrival(ticket(6)) and line.on_arrival(ticket(6))
+    return line
 
 
-def test_one_stall_does_not_change_the_service_time():
-    service, now = measured(1, 30, 1)
-    assert service.unit_s(now) == pytest.approx(1)
+def test_a_call_starts_until_its_deadline_if_none_was_late(line):
+    line.on_finish(ticket(0), 1, 4.5)
+    assert line.on_start(ticket(0), 4.999) is None
 
 
-def test_an_old_service_time_is_forgotten():
-    service, now = measured(0.1, 0.1, 0.1)
-    assert service.unit_s(now + 2) == 0
-    service.observe(now + 2, now + 2.1, 1)
-    assert service.unit_s(now + 2.1) == 0
-
-
-def test_work_that_need_not_wait_is_admitted_whatever_it_costs():
-    assert Admission("x", LineStatistics()).check(0, None, 0, 60, 1) is None
-
-
-def test_a_refusal_has_a_hint_and_is_counted():
-    statistics = LineStatistics()
-    admission = Admission("the line", statistics)
-    assert admission.check(0, None, 4.8, 0.1, 5) is None
-    error = admission.check(0, None, 4.9, 0.2, 5)
-    assert (error.outcome, error.retry_after) == ("not_applied", pytest.approx(2.55))
+def test_a_refusal_is_a_timeout_with_a_hint_and_is_counted(line):
+    error = line.on_start(ticket(0), 5.1)
+    assert isinstance(error, Overloaded) and isinstance(error, Timeout)
+    assert (error.outcome, error.retry_after) == ("not_applied", 2.5)
     assert "the line is overloaded" in str(error)
-    assert (statistics.refused, statistics.calls) == (1, 1)
+    assert line.statistics.refused == 1
 
 
-def test_only_the_flow_that_is_refused_leaves_a_reserve_and_only_for_a_while():
-    admission = Admission("x", LineStatistics())
-    for _ in range(50):
-        assert admission.check(0, "heavy", 6, 0, 5)
-    assert admission.check(0, "heavy", 5.1 - RESERVE_MAX_S, 0, 5)
-    assert not admission.check(0, "heavy", 4.9 - RESERVE_MAX_S, 0, 5)
-    assert not admission.check(0, "light", 4.9, 0, 5)
-    assert not admission.check(1.1, "heavy", 4.9, 0, 6.1)
-
-
-def test_an_impatient_caller_causes_no_long_reserve():
-    admission = Admission("x", LineStatistics())
+def test_the_excess_of_one_batch_keeps_no_arrival_out(line):
     for _ in range(1000):
-        assert admission.check(0, None, 4, 0, 0.1)
-    assert not admission.check(0, None, 4.9, 0, 5)
+        line.on_expired(ticket(0), 5)
+    assert not any(line.on_arrival(ticket(6.5)) for _ in range(1000))
 
 
-deadlines = st.floats(0.1, 10) | st.just(math.inf)
+def test_arrivals_are_let_in_about_as_fast_as_calls_start(overloaded):
+    for _ in range(21):
+        assert overloaded.on_start(ticket(2), 6) is None
+    assert sum(not overloaded.on_arrival(ticket(6)) for _ in range(100)) == 23
 
 
-@given(st.lists(st.tuples(st.floats(0.01, 2), deadlines), max_size=30))
-def test_a_review_under_sustained_overload_keeps_exactly_the_work_that_ends_in_time(line):
-    items = [(at, None, cost_s, deadline) for at, (cost_s, deadline) in enumerate(line)]
-    admission = Admission("x", LineStatistics())
-    for _ in range(SUSTAINED_REFUSALS):
-        assert admission.check(0, None, 1, 0, 0)
-    refused = {at for at, _ in admission.review(0, items, is_proven=False)}
-    free_at = 0
-    for at, (cost_s, deadline) in enumerate(line):
-        assert (at in refused) == (free_at + cost_s > deadline)
-        free_at += 0 if at in refused else cost_s
+@pytest.mark.parametrize(
+    "other", [ticket(6, source="other"), ticket(6, 60), ticket(6, math.inf), ticket(11.1)]
+)
+def test_other_sources_patient_calls_and_later_calls_are_let_in(overloaded, other):
+    assert overloaded.on_arrival(other) is None
+
+
+def test_an_empty_line_lets_everything_in_and_forgets_old_flows(overloaded):
+    overloaded.on_empty(7)
+    assert not any(overloaded.on_arrival(ticket(7)) for _ in range(100))
+    overloaded.on_empty(12)
+    assert not overloaded.late_flows
+
+
+def test_the_margin_grows_with_late_calls_and_shrinks_with_quick_ones(line):
+    for now in range(5, 12):
+        line.on_finish(ticket(now - 5), now - 1, now)
+    assert line.on_start(ticket(7), 11)
+    for _ in range(50):
+        line.on_finish(ticket(9), 11, 11.001)
+    assert line.on_start(ticket(7), 11.1) is None
+
+
+def test_one_stall_of_many_running_calls_causes_no_margin(line):
+    for _ in range(100):
+        line.on_finish(ticket(0), 2, 5)
+    assert line.on_start(ticket(0.01), 5) is None
+
+
+def measured(*samples_s):
+    speed, now = LinkSpeed(), 10.0
+    for took_s in samples_s:
+        speed.observe(now, now + took_s, 1)
+        now += took_s
+    return speed, now
+
+
+@pytest.mark.parametrize(("samples_s", "byte_s"), [((30,), 0), ((30, 1), 1), ((1, 30, 1), 1)])
+def test_one_stall_does_not_change_the_speed_of_a_link(samples_s, byte_s):
+    speed, now = measured(*samples_s)
+    assert speed.byte_s(now) == pytest.approx(byte_s)
+
+
+def test_an_old_speed_is_forgotten():
+    speed, now = measured(0.1, 0.1, 0.1)
+    assert speed.byte_s(now + 2) == 0
+    speed.observe(now + 2, now + 2.1, 1)
+    assert speed.byte_s(now + 2.1) == 0
+
+
+def test_only_the_flow_that_a_link_refuses_leaves_room_and_only_for_a_while():
+    link = LinkAdmission("the link", LineStatistics())
+    assert not link.check(0, "heavy", 4.5, 5)
+    assert link.check(0, "heavy", 4.6, 5)
+    assert link.check(0, "heavy", 2.6, 5)
+    assert not link.check(0, "heavy", 2.4, 5)
+    assert not link.check(0, "light", 4.5, 5)
+    assert not link.check(1.1, "heavy", 4.4, 6.1)
+
+
+def test_an_impatient_caller_keeps_no_other_call_off_a_link():
+    link = LinkAdmission("the link", LineStatistics())
+    assert link.check(0, "calls", 4, 0.1)
+    assert not link.check(0, "calls", 4.5, 5)

@@ -73,7 +73,7 @@ async def test_a_client_and_http_get_the_hint_of_an_overloaded_agent():
         async with http.post(f"{url}/v1/agents/worker/call", json={"method": "work"}) as answer:
             problem = await answer.json(content_type=None)
             assert (answer.status, problem["outcome"]) == (503, "not_applied")
-            assert 5 < problem["retry_after"] <= int(answer.headers["Retry-After"])
+            assert 1 < problem["retry_after"] <= int(answer.headers["Retry-After"])
         async with http.get(f"{url}/metrics") as answer:
             metrics = await answer.text()
     assert 'quorate_overload_lines_refused_total{host="a",line="mailboxes"} 0.0' not in metrics

@@ -41,6 +41,7 @@ RANKS = {
     "core/tuples": 0,
     "core/histogram": 0,
     "core/admission": 0.5,
+    "core/link_admission": 0.6,
     "core/pagination": 0,
     "core/prefix_index": 0,
     "core/old_releases": 0.5,

@@ -12,7 +12,7 @@ from quorate.core.admission import SUSTAINED_S
 from quorate.core.errors import NotCommitted, Overloaded, QuorateError
 from quorate.hosts.settings.config import Settings
 
-GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, QUICK_SHARE_MIN = 0.8, 0.9, 0.8
+GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, SLOW_SHARE_MAX = 0.8, 0.9, 0.15
 QUICK_S = 1.0
 BACKLOG_S_MAX = 1.5 * Settings().timeout_s
 """A waiting line may hold the calls that arrive in this time, because they arrive unevenly."""
@@ -90,13 +90,17 @@ class Checker:
             yield f"only {len(refused)} of {len(failed)} failures were Overloaded"
         if bare := [call for call in refused if not getattr(call.error, "retry_after", None)]:
             yield f"{len(bare)} refusals had no retry_after, first {bare[0]}"
-        # Calls that were already waiting when their line found itself overloaded are refused late.
-        noticed_at = {call.caller: call.ended for call in sorted(refused, key=lambda c: -c.ended)}
-        later = [call for call in refused if call.began >= noticed_at[call.caller] + SUSTAINED_S]
-        quick = sum(call.ended - call.began <= QUICK_S for call in later)
+        # A line refuses arrivals only once it has kept refusing calls that waited.
+        first_at: dict[str, float] = {}
+        sustained_at: dict[str, float] = {}
+        for call in sorted(refused, key=lambda call: call.ended):
+            if call.ended >= first_at.setdefault(call.caller, call.ended) + SUSTAINED_S:
+                sustained_at.setdefault(call.caller, call.ended)
+        later = [c for c in self.calls if c.began >= sustained_at.get(c.caller, math.inf)]
+        slow = sum(isinstance(c.error, Overloaded) and c.ended - c.began > QUICK_S for c in later)
         # With `retry=`, the caller asks to back off before it sees a refusal.
-        if not self.scenario.retry and quick < QUICK_SHARE_MIN * len(later):
-            yield f"only {quick} of {len(later)} refusals came within {QUICK_S:g} s"
+        if not self.scenario.retry and slow > SLOW_SHARE_MAX * len(later):
+            yield f"{slow} of {len(later)} calls were refused only after {QUICK_S:g} s"
 
     def _effect_violations(self) -> Iterator[str]:
         scenario, effects = self.scenario, Counter(self.applied)

@@ -12,6 +12,7 @@ from quorate.chaos.virtual.liveness.configuration import default_weather
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis, plan
 from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.routine.bursts import BURSTS
 from quorate.chaos.virtual.routine.operations import (
     ON_ONE_HOST,
     OPERATIONS,
@@ -29,6 +30,8 @@ SECONDS = 70.0
 """Long enough for retention to delete the first runs."""
 OPERATIONS_PER_S = 0.2
 CALLS_PER_S = 2.0
+CALLS_PER_BURST = 40
+"""Bursts are far apart, because two of them for one agent might not fit."""
 
 
 def draw_options(seed: int, *, hosts: int | None = None) -> Options:
@@ -105,6 +108,8 @@ class RoutineSubject(Subject):
         if serving:
             self._calls += 1
             host, kind = self._rng.choice(serving), self._rng.choice(KINDS)
+            if self._calls % CALLS_PER_BURST == 0:
+                kind = self._rng.choice(BURSTS)
             self._applications[host].open_calls += 1
             self.world.machines[host].spawn(self._call(host, f"{kind} {self._calls}", kind))
         self.world.queue.after(self._rng.expovariate(CALLS_PER_S), self._plan_call)

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 import quorate
+from quorate.chaos.virtual.routine.bursts import BURSTS, SERVICES_S, send_burst
 from quorate.chaos.virtual.world import World
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 
@@ -68,6 +69,11 @@ def agent_class(ledger: Ledger) -> Any:
             stored = await self.state.get("turns", default=0)
             ledger.check_count(self.name, stored)
             await self.state.put("turns", stored + 1)
+
+        async def serve(self, name: str, seconds: float) -> None:
+            if seconds:
+                await asyncio.sleep(seconds)
+            await ledger.work(name, 0.0)
 
         async def count_later(self, name: str) -> None:
             await self.remind(name, after=1.0)
@@ -147,6 +153,11 @@ class Application:
         """Make one call with its default timeout. Raises `QuorateError`."""
         host, number = self._host, self._rng.randrange(AGENTS)
         shop = host.agents.get(self._shop, f"shop-{number}")
+        if kind in BURSTS:
+            names = [f"{name}/{position}" for position in range(len(SERVICES_S))]
+            self._ledger.unfinished |= dict.fromkeys([] if kind == "writes" else names)
+            await send_burst(host, f"shop-{number}", kind, names)
+            return
         if kind == "parent" and not host.runtime.group.versions.may_use(LINKS_VERSION):
             kind = "run"  # until the upgrade, each replay of a body repeats its calls
         parts = ("agent", "group") if kind == "message" else RUN_PARTS.get(kind, ())

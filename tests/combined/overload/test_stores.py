@@ -54,12 +54,14 @@ def test_injected_bug_without_admission_updates_time_out_after_the_burst(monkeyp
 
 
 @pytest.mark.runner(run=on_follower, hosts=1)
-async def test_an_update_is_not_refused_after_it_was_applied(host, cluster, /):
+async def test_updates_wait_for_the_disk_and_a_refused_one_is_not_applied(host, cluster, /):
     store, keys = host.store("s"), count()
     await store.put("first", 1, retry=1)
     writer = host.runtime.stores.replica.writer
     writer.config = replace(writer.config, unsynced_bytes_max=120_000)
-    outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, retry=1), 6)
+    assert counted(await at_once(lambda: store.put("early", VALUE, retry=1), 30)) == {"ok": 30}
+    disk = cluster.world.machines["a"].disk.model
+    disk.latency_min_s = disk.latency_max_s = 0.4
+    outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, timeout=0.2), 6)
     stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
-    acknowledged = [name == "ok" for name, _ in outcomes]
-    assert acknowledged == stored == [True] * 3 + [False] * 3
+    assert [name != "Overloaded" for name, _ in outcomes] == stored == [True] * 2 + [False] * 4

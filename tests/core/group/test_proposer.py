@@ -163,7 +163,7 @@ async def test_a_batch_is_bounded_in_bytes() -> None:
 
 
 async def test_an_oversized_command_is_not_reported_as_overload() -> None:
-    bench = Bench(command_bytes_max=1000, waiting_bytes_max=5000)
+    bench = Bench(command_bytes_max=1000)
     for size_bytes in (1001, 1_000_000):
         with pytest.raises(LimitExceeded, match="limit is 1000: split it"):
             await bench.put("x", size_bytes=size_bytes)

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import quorate
-from quorate import AgentError, Overloaded, UsageError
-from quorate.hosts.agents.activation.thread_pools import WAITING_CALLS_MAX, Pools
+from quorate import AgentError, UsageError
+from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.blocking import PoolOptions
@@ -136,7 +136,7 @@ async def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_n
     pools.stop()
 
 
-async def test_a_queue_has_an_end() -> None:
+async def test_a_burst_waits_for_a_thread() -> None:
     pools, user = (
         Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True),
         User(),
@@ -146,11 +146,9 @@ async def test_a_queue_has_an_end() -> None:
     def run() -> asyncio.Task[Any]:
         return asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
 
-    asks = [run() for _ in range(WAITING_CALLS_MAX + 1)]
+    asks = [run() for _ in range(2000)]
     await asyncio.sleep(0)
-    with pytest.raises(Overloaded, match="pool 'p'"):
-        await run()
-    assert pools.lines.refused == pools.statistics()["p"]["refused_total"] == 1
+    assert pools.statistics()["p"]["waiting"] == 1999
     gate.set()
     assert all(await asyncio.gather(*asks))
     pools.stop()

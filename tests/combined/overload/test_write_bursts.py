@@ -1,0 +1,36 @@
+"""A burst of reads or writes waits for room instead of meeting a fixed limit."""
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from tests.combined.overload.load import at_once, counted
+from tests.combined.overload.support import VALUE, on_follower
+
+
+@pytest.mark.runner(run=on_follower, hosts=1)
+async def test_strong_writes_of_any_total_size_wait(host, cluster, /):
+    value = bytes(500_000)
+    outcomes = await at_once(lambda: host.kv.put("key", value, timeout=60), 150)
+    assert counted(outcomes) == {"ok": 150}
+
+
+@pytest.mark.runner(run=on_follower, hosts=5, bytes_per_s=None)
+async def test_updates_and_reads_of_keys_with_other_owners_wait(host, cluster, /):
+    store, written, read = host.store("s", replicas=1), count(), count()
+    await store.put("first", 1)
+    outcomes = await at_once(lambda: store.put(f"key {next(written)}", 1), 2000)
+    outcomes += await at_once(lambda: store.get(f"key {next(read)}"), 2000)
+    assert counted(outcomes) == {"ok": 4000}
+
+
+@pytest.mark.runner(run=on_follower, bytes_per_s=None)
+async def test_a_hiccup_of_the_disks_gets_no_write_refused(host, cluster, /):
+    def set_sync(seconds):
+        for machine in cluster.world.machines.values():
+            machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = seconds
+
+    set_sync(0.3)
+    asyncio.get_running_loop().call_later(3.2, set_sync, 0.001)
+    assert counted(await at_once(lambda: host.kv.put("key", VALUE), 400)) == {"ok": 400}
