@@ -50,7 +50,7 @@ class LineStatistics(Histogram):
 class Ticket(NamedTuple):
     """What a line knows of a call. The times are monotonic, and the deadline may be infinite."""
 
-    source: Hashable
+    flow: Hashable
     came_at: float
     deadline: float
 
@@ -58,11 +58,6 @@ class Ticket(NamedTuple):
     def timeout_s(self) -> float:
         """The time that the call had when it arrived."""
         return self.deadline - self.came_at
-
-    @property
-    def flow(self) -> Hashable:
-        """Calls with a short timeout say nothing about patient ones, so they form their own."""
-        return self.source, round(math.log2(min(max(self.timeout_s, 1e-3), 1e9)))
 
     @property
     def notice_at(self) -> float:
@@ -75,8 +70,10 @@ class _LateFlow:
     """A flow of which a call has recently run out of time."""
 
     until: float = 0.0
+    timeout_s: float = 0.0
+    """The longest timeout that was too short."""
     margin_ratio: float = 0.0
-    """The limit on the margin, as a share of the timeout. It grows while calls finish late."""
+    """The limit on the margin, as a share of `timeout_s`. It grows while calls finish late."""
     raised_at: float = 0.0
     service_s: float = 0.0
     """The duration of its longer recent calls."""
@@ -84,11 +81,11 @@ class _LateFlow:
     credit: float = math.inf
     """How many more calls may arrive."""
 
-    def margin_s(self, ticket: Ticket) -> float:
-        return min(
-            self.margin_ratio * ticket.timeout_s,
-            self.service_s + min(self.service_s, SPARE_RATIO * ticket.timeout_s),
-        )
+    @property
+    def margin_s(self) -> float:
+        """The time that a call must have left to be started."""
+        needed_s = self.service_s + min(self.service_s, SPARE_RATIO * self.timeout_s)
+        return min(needed_s, self.margin_ratio * self.timeout_s)
 
 
 class Admission:
@@ -113,8 +110,9 @@ class Admission:
     def on_arrival(self, ticket: Ticket) -> Overloaded | None:
         """Return the error for a call that may not join the line, or None."""
         flow = self._late_flow(ticket, ticket.came_at)
-        # If a call needs most of its timeout, only the newest one can succeed.
-        if flow is None or flow.margin_s(ticket) > ticket.timeout_s / 2:
+        if flow is None or ticket.timeout_s >= 2 * flow.timeout_s:  # a patient call may succeed
+            return None
+        if flow.margin_s > flow.timeout_s / 2:  # only the newest of such slow calls can succeed
             return None
         if flow.credit < 1:
             return self._refusal(ticket, "earlier calls keep running out of time")
@@ -124,7 +122,7 @@ class Admission:
     def on_start(self, ticket: Ticket, now: float) -> Overloaded | None:
         """Return the error for a call whose turn has come too late, or None if it may start."""
         flow = self._late_flow(ticket, now)
-        if ticket.deadline - now < (0.0 if flow is None else flow.margin_s(ticket)):
+        if ticket.deadline - now < (0.0 if flow is None else flow.margin_s):
             return self.on_expired(ticket, now)
         if flow is not None:
             flow.credit += ARRIVALS_PER_START
@@ -174,7 +172,8 @@ class Admission:
             if len(self.late_flows).bit_count() == 1:  # at powers of two, to stay linear
                 self._forget_old(now)
             flow = self.late_flows[ticket.flow] = _LateFlow(raised_at=now)
-        flow.until = now + ticket.timeout_s
+        flow.until = max(flow.until, now + ticket.timeout_s)
+        flow.timeout_s = max(flow.timeout_s, ticket.timeout_s)
         return flow
 
     def _forget_old(self, now: float) -> None:
