@@ -78,6 +78,8 @@ class _LateFlow:
     service_s: float = 0.0
     """The duration of its longer recent calls."""
     refusing_since: float = math.inf
+    kept_out_at: float = 0.0
+    """When an arrival was last refused."""
     credit: float = math.inf
     """How many more calls may arrive."""
 
@@ -115,6 +117,7 @@ class Admission:
         if flow.margin_s > flow.timeout_s / 2:  # only the newest of such slow calls can succeed
             return None
         if flow.credit < 1:
+            flow.kept_out_at = ticket.came_at
             return self._refusal(ticket, "earlier calls keep running out of time")
         flow.credit -= 1
         return None
@@ -125,7 +128,8 @@ class Admission:
         if ticket.deadline - now < (0.0 if flow is None else flow.margin_s):
             return self.on_expired(ticket, now)
         if flow is not None:
-            flow.credit += ARRIVALS_PER_START
+            has_eased = now > flow.kept_out_at + SUSTAINED_S
+            flow.credit += ARRIVALS_PER_START * (2 if has_eased else 1)
         self.statistics.observe(now - ticket.came_at)
         return None
 
@@ -134,7 +138,7 @@ class Admission:
         flow = self._mark_late(ticket, now)
         flow.refusing_since = min(flow.refusing_since, now)
         if now >= flow.refusing_since + SUSTAINED_S and flow.credit == math.inf:
-            flow.credit = 1.0
+            flow.credit, flow.kept_out_at = 1.0, now
         return self._refusal(ticket, f"it has waited for {now - ticket.came_at:.2f} s")
 
     def on_finish(self, ticket: Ticket, began: float, now: float) -> None:

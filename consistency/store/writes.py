@@ -113,7 +113,11 @@ class DirectWrites:
             if isinstance(state, CrdtState) or self._plane.context.cut_off():
                 return None
             return self._put_strongly(key, value, 0 if state is None else state.stamp, seconds)
-        if level not in ("eventual", "session") or self._writer.before_first_update is not None:
+        if (
+            level not in ("eventual", "session")
+            or self._writer.before_first_update
+            or self._writer.is_behind
+        ):
             return None
         update = self._replica.put(self._name, key, value, floor=core.floor(key))
         return self._durable(update[2], update[3], level, seconds)
@@ -125,7 +129,7 @@ class DirectWrites:
         core = self._core
         if not core.whole and not core.is_home(key):
             return None
-        if level not in _CRDT_LEVELS or self._writer.before_first_update is not None:
+        if level not in _CRDT_LEVELS or self._writer.before_first_update or self._writer.is_behind:
             return None
         self._plane.check()
         seconds = self._group.seconds(timeout)

@@ -64,6 +64,8 @@ class Pending:
     sent_at: float = 0.0
     ahead_bytes: int = 0
     """The bytes in flight when it was sent, including its own."""
+    ahead_s: float = 0.0
+    """For how long the oldest of those bytes had been in flight."""
     refused: Rule | None = None
     """Why the last copy was refused."""
 

@@ -238,6 +238,7 @@ class Proposer:
         inflight = self.inflight
         # One command of any size may go, also now and then in case the abandoned ones were lost.
         is_free = not inflight and (not ahead_bytes or now >= self.sent_at + limits.silence_s)
+        ahead_s = now - (next(iter(inflight.values())).sent_at or now) if inflight else 0.0
         sequence = session.next_sequence
         admitted: list[Pending] = []
         late: Ended = []
@@ -255,7 +256,7 @@ class Proposer:
             room_bytes -= size_bytes
             moved_bytes += size_bytes
             pending.sequence = sequence
-            pending.ahead_bytes = ahead_bytes + moved_bytes
+            pending.ahead_bytes, pending.ahead_s = ahead_bytes + moved_bytes, ahead_s
             inflight[sequence] = pending
             sequence += 1
             admitted.append(pending)

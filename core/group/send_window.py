@@ -57,7 +57,8 @@ class SendWindow:
         latency_s = max(now - pending.sent_at, 1e-6)
         if pending.ahead_bytes <= LIGHT_LOAD_BYTES or latency_s < self._latency_s:
             self._latency_s = min(latency_s, LATENCY_MAX_S)
-        bytes_per_s = pending.ahead_bytes / latency_s  # Little's law
+        # Little's law. A small command may follow a large one that has nearly arrived.
+        bytes_per_s = pending.ahead_bytes / max(latency_s, pending.ahead_s)
         self._sync_s = max(self.sync_s(), SYNC_DECAY_RATIO * self._sync_s)
         base_s = max(self._latency_s, self._sync_s)
         window_s = min(QUEUEING_S + LATENCY_RATIO * base_s, WINDOW_MAX_S)

@@ -64,6 +64,5 @@ async def test_updates_wait_for_the_disk_and_a_refused_one_is_not_applied(host, 
     disk = cluster.world.machines["a"].disk.model
     disk.latency_min_s = disk.latency_max_s = 0.4
     outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, timeout=0.2), 6)
-    print(outcomes)
     stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
     assert [name != "Overloaded" for name, _ in outcomes] == stored == [True] * 2 + [False] * 4
