@@ -133,6 +133,7 @@ class Connection:
         self._ws = ws
         self.host_id = self.cluster = ""
         self.release = OLD_RELEASE
+        self.calls_max = frames.OLD_CALLS_MAX
         self.calls: frozenset[str] | None = None
         """The calls that the host has announced. None for an old release."""
         self.serves = False
@@ -203,6 +204,7 @@ class Connection:
                 about = typed.read(unpack(reply.body), dict[str, Any], "an announcement")
                 self.release = typed.read(about.get("release"), str, "a release")
                 self.calls = frozenset(typed.read(about.get("calls"), list[str], "the calls"))
+                self.calls_max = typed.read(about.get("calls_max", self.calls_max), int, "a limit")
             elif reply.kind == frames.LEAVING:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()

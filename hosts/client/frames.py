@@ -23,10 +23,12 @@ OLD_BODY_BYTES_MAX: Final = 16 << 20
 LARGE_PROTOCOL: Final = "quorate.1.large"
 """The same as `PROTOCOL`, with bodies up to `BODY_BYTES_MAX`. A client offers both."""
 FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + (17 << 10)
-CALLS_MAX: Final = 10_000
-"""The maximum number of open calls of one client, including watches and streams."""
+CALLS_MAX: Final = 50_000
+"""The most calls that one client has open on its host, where each takes a few kilobytes."""
 CALLS_BYTES_MAX: Final = 64 << 20
 """The maximum total size of the arguments of those calls."""
+OLD_CALLS_MAX: Final = 10_000
+"""The limit of a host that announces none."""
 WINDOW_BYTES: Final = 256 << 10
 """The flow control window: the unread items of one call can exceed this by one item at most."""
 PIECE_BYTES: Final = 4096
@@ -52,8 +54,8 @@ CLIENT_HEADER: Final = "Quorate-Client"
 """The client's release, a space, and its percent-encoded name. Such a client announces its
 workers."""
 ABOUT = 11
-"""The first frame to a client that announces 0.2.0 or later: a map with the host's `release` and
-the names of its `calls`. Later releases may add keys."""
+"""The first frame to a client that announces 0.2.0 or later: a map with the host's `release`,
+the names of its `calls`, and its `calls_max`. Later releases may add keys."""
 REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT, ABOUT)
 
 

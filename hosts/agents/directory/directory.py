@@ -80,6 +80,10 @@ class Directory:
         """Return whether the binding's lease is alive, so that its host may run the agent."""
         return record.lease != 0 and self._hosts.is_alive(record.lease)
 
+    def has_lease(self, host: str) -> bool:
+        """Return whether a host may run agents, as far as is known here."""
+        return host in self._hosts.rows
+
     def speaks(self, host: str) -> int:
         """Return the agent protocol version of a host: see `hosts.SPEAKS`."""
         return self._hosts.speaks(host)
