@@ -158,7 +158,7 @@ class Health(NamedTuple):
 
     Attributes:
         ok: Whether there is no problem.
-        text: A summary in one sentence, followed by recent evictions of agents and their causes.
+        text: A summary in one sentence, followed by recent evictions of agents and lost tells.
         problems: The problems, the most severe first.
     """
 
@@ -290,7 +290,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
     return {
         "ok": not as_json,
         "level": as_json[0]["level"] if as_json else "ok",
-        "text": " ".join(map(_sentence, (_summary(found, problems), *_evictions(found)))),
+        "text": " ".join(map(_sentence, (_summary(found, problems), *_recent_losses(found)))),
         "problems": as_json,
         "host": found.host,
         "hosts": hosts,
@@ -311,12 +311,14 @@ def _summary(found: Findings, problems: Sequence[DetectedProblem]) -> str:
     return f"the cluster works, but {problems[0].what}{more}"
 
 
-def _evictions(found: Findings) -> Iterator[str]:
-    """Describe the recent evictions. They are over, so they are not problems."""
+def _recent_losses(found: Findings) -> Iterator[str]:
+    """Describe the recent evictions and lost tells. They are over, so they are not problems."""
     for host, report in sorted(found.reports.items()):
         if eviction := report.get("eviction"):
             age = _span(eviction["age_s"])
             yield f"the agents of host {host} were evicted {age} ago, because {eviction['cause']}"
+        if lost_tells := report.get("lost_tells"):
+            yield f"on host {host}, {lost_tells}"
 
 
 # --- problems that stop strong calls --------------------------------------------------------------

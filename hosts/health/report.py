@@ -53,6 +53,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "store_owners": _store_owners(runtime),
         "waits_for_copies": runtime.bootstrap.waits_for_copies(),
         "eviction": _eviction(runtime),
+        "lost_tells": _sendable(runtime.agents.parts.dead_letters.describe_losses()),
         "lasting_errors": error_log[:PERSISTENT_ERRORS_MAX],
         "lasting_errors_count": len(error_log),
     }

@@ -56,11 +56,9 @@ class AgentSettings:
     """The resources that agents can reserve, by name. `memory_mb` and `cpu` are measured if
     omitted.
     """
-    calls_pending_max: int = 65_536
+    calls_pending_max: int = 1_000_000
     """The maximum number of unanswered asks from this host."""
     dead_letters_max: int = 1000
-    parked_messages_max: int = 4096
-    """The maximum number of asks that wait for one agent's full mailbox."""
     drain_timeout_s: float = 30.0
 
 

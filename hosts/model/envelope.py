@@ -26,7 +26,7 @@ from typing import Any, Final, cast
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
-from quorate.core.value_checks import are_simple, is_simple, writable
+from quorate.core.value_checks import is_simple, writable
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.remote_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
@@ -159,15 +159,6 @@ def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     if type(args) is not list or type(kwargs) is not dict:
         raise UsageError("malformed arguments")
     return tuple(args), kwargs
-
-
-def isolated_call(
-    args: tuple[Any, ...], kwargs: dict[str, Any], what: str
-) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    """Copy the arguments as a remote call would, so that nothing mutable is shared."""
-    if not kwargs and are_simple(args):
-        return args, kwargs
-    return decode_call(encode_call(args, kwargs, what))
 
 
 def of_message(message: Message, sender: Sender, target: str, epoch: int, now: float) -> Envelope:

@@ -111,6 +111,7 @@ class AgentHooks:
     message.
     """
     mailbox_messages_max: ClassVar[int] = 1024
+    """The capacity of the mailbox, if the class sets it. Otherwise 256 MiB more can wait."""
     mailbox_full: ClassVar[Literal["refuse", "wait"]] = "refuse"
     """An ask to a full mailbox raises `MailboxFull`. With `"wait"`, it waits until its deadline."""
     turn_timeout_s: ClassVar[float | None] = 30.0

@@ -8,11 +8,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple, Protocol
+from sys import getsizeof
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import QuorateError
 from quorate.hosts.model.method_latency import Timing
 
+if TYPE_CHECKING:
+    from quorate.hosts.model.turn import Turn
+
+WAITING_BYTES_MAX: Final = 256 << 20
+"""The limit of each place where messages wait, such as a mailbox."""
+MESSAGE_BYTES: Final = 1024
+"""What a waiting message is charged in addition to its arguments."""
+TELL_KEPT_S: Final = 30.0
+"""A tell that cannot be routed for this long becomes a dead letter."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 
@@ -63,6 +73,7 @@ class Message:
         "options",
         "origin",
         "sender",
+        "shared_turn",
         "stops",
         "times_back",
         "timing",
@@ -108,8 +119,15 @@ class Message:
         """How often it was returned unhandled."""
         self.degraded = False
         self.ended = False
+        self.shared_turn: Turn | None = None
         self.work: Work | None = None
         self.on_end: Callable[[BaseException | None], None] | None = None
+
+    def size_bytes(self) -> int:
+        """Estimate the memory that the message takes while it waits."""
+        if self.body is not None:
+            return MESSAGE_BYTES + len(self.body)
+        return MESSAGE_BYTES + sum(map(getsizeof, self.args))
 
     def end(self, ok: bool, value: object) -> None:
         """Report the outcome to the sender. Later calls do nothing."""

@@ -185,7 +185,7 @@ class Settings(PublicApi):
     labels: Mapping[str, str] = field(default_factory=dict[str, str])
     capacity: Mapping[str, float] = field(default_factory=dict[str, float])
     drain_timeout_s: float = 30.0
-    calls_pending_max: int = 65_536
+    calls_pending_max: int = 1_000_000
 
     inflight_ops_max: int = 4096
     waiting_ops_max: int = 1_000_000

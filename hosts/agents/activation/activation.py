@@ -49,7 +49,7 @@ from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import Message, Sender, Work
+from quorate.hosts.model.message import WAITING_BYTES_MAX, Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import Turn, current_turn
 
@@ -62,6 +62,8 @@ if TYPE_CHECKING:
 
 WAIT_S: Final = 5.0
 COMMIT_TIMEOUT_S: Final = 5.0
+RECOUNT_S: Final = 2.0
+"""The shortest time between two scans of a full mailbox."""
 LOOP_ENDS_S: Final = 0.5
 """The delay before a cancelled hook counts as failed, in case the event loop is shutting down."""
 TAKES: Final = (Status.STARTING, Status.ACTIVE, Status.MIGRATING)
@@ -161,6 +163,9 @@ class Activation:
     cpu_s: float = 0.0
     """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
     _backlog: Admission | None = None
+    _overflow_bytes: int = 0
+    """The size of the messages beyond `queue_max`. It includes withdrawn ones until a recount."""
+    _recount_at: float = 0.0
     _pump: asyncio.Task[None] | None = None
     _wake: asyncio.Future[None] | None = None
     _still: asyncio.Future[None] | None = None
@@ -304,15 +309,35 @@ class Activation:
         return self._admission().on_expired(ticket, self.host.now())
 
     def _overflow(self, message: Message) -> None:
-        parked_max = self.host.context.settings.parked_messages_max
-        waits = self.cls.cls.mailbox_full == "wait" and message.kind == "ask"
-        if not waits or len(self.queue) >= self.queue_max + parked_max:
-            self.host.mailboxes.refused += 1
-            raise MailboxFull(
-                f"the mailbox of agent {self.name!r} is full ({len(self.queue)} messages waiting, "
-                f"mailbox_messages_max is {self.queue_max}); retry later",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
+        """Let a message wait beyond `queue_max`, or raise `MailboxFull`."""
+        cls, is_ask = self.cls.cls, message.kind == "ask"
+        if _limits_mailbox(cls) and not (is_ask and cls.mailbox_full == "wait"):
+            raise self._refuse(f"mailbox_messages_max is {self.queue_max}")
+        if self._overflow_bytes >= WAITING_BYTES_MAX and message.came_at >= self._recount_at:
+            self._recount(message.came_at)
+        # An ask of this host would take the same memory if it waited anywhere else.
+        if self._overflow_bytes >= WAITING_BYTES_MAX and not (is_ask and message.origin is None):
+            raise self._refuse(f"with over {WAITING_BYTES_MAX} bytes")
+        self._overflow_bytes += message.size_bytes()
+
+    def _recount(self, now: float) -> None:
+        """Free the room of the asks whose callers have given up."""
+        self._recount_at = now + RECOUNT_S
+        waiting = [m for m in list(self.queue) if not (m.ended or self._is_late(m, now))]
+        self.queue.clear()
+        self._overflow_bytes = 0
+        for message in waiting:
+            if len(self.queue) >= self.queue_max:
+                self._overflow_bytes += message.size_bytes()
+            self.queue.append(message)
+
+    def _refuse(self, limit: str) -> MailboxFull:
+        self.host.mailboxes.refused += 1
+        return MailboxFull(
+            f"the mailbox of agent {self.name!r} is full ({len(self.queue)} messages waiting, "
+            f"{limit}); retry later",
+            retry_after=FULL_RETRY_AFTER_S,
+        )
 
     def _reenter(self, message: Message) -> bool:
         """Handle an ask that returned to an agent in its own call chain.
@@ -440,6 +465,8 @@ class Activation:
             message = queue.popleft()
             if message.cancel_notice is not None:
                 message.cancel_notice()
+            if self._overflow_bytes:
+                self._overflow_bytes = max(0, self._overflow_bytes - message.size_bytes())
             method = None if message.work is not None else self.cls.methods.get(message.method)
             has_backlog = self._backlog is not None or at - message.came_at > STANDING_S
             if (
@@ -480,12 +507,10 @@ class Activation:
         return message.ended
 
     def _is_late(self, message: Message, at: float) -> bool:
-        """Fail a remote message whose deadline has passed, and return whether it had."""
-        if message.origin is None or at <= message.deadline:
+        """Fail a remote ask whose deadline has passed, and return whether it had."""
+        if message.origin is None or at <= message.deadline or message.kind == "tell":
             return False
         text = f"agent {self.name!r}, {message.method}: the call was not started by its deadline"
-        if message.kind == "tell":
-            self.host.on_dead(self.name, message, text)
         message.fail(Timeout(text))
         return True
 
@@ -738,7 +763,7 @@ class Activation:
             turn.buffer.rollback()
 
     def _begin_shared(self, message: Message, method: Method) -> None:
-        turn = Turn(self, message, 0.0, shared=True)
+        turn = message.shared_turn = Turn(self, message, 0.0, shared=True)
         self.shared_started += 1
         work = self._shared(turn, message, method)
         name = f"agent {self.name} {message.method}"
@@ -775,6 +800,8 @@ class Activation:
         finally:
             turn.close()
             self.shared_turns.pop(turn, None)
+            if message.shared_turn is turn:  # otherwise it was rerouted to a later activation
+                message.shared_turn = None
             at = self.last_active = now()
             if self._backlog or pace.is_saturated:
                 self._admission().on_finish(ticket_of(message), began, at)
@@ -849,16 +876,15 @@ class Activation:
     def end_streams(self, why: str) -> None:
         """Roll back all `long_turns`. The reader of a stream gets the error after the last item."""
         for turn in self.long_turns():
-            what = "stream" if turn in self.streams() else "call"
+            what = "stream" if STREAM in (turn.message.options or ()) else "call"
             text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
     def turn_of(self, message: Message) -> Turn | None:
         """Return the turn that is handling a message, if any."""
-        for turn in (self.turn, *self.shared_turns):
-            if turn is not None and turn.message is message:
-                return turn
-        return None
+        if self.turn is not None and self.turn.message is message:
+            return self.turn
+        return message.shared_turn if message.shared_turn in self.shared_turns else None
 
     def stop_after_turn(self, reason: str) -> None:
         """Make the agent stop itself when the current turn has ended."""
@@ -971,6 +997,12 @@ class Activation:
             "degraded": self.degraded,
             "paused": self.paused,
         }
+
+
+def _limits_mailbox(cls: type[AgentHooks]) -> bool:
+    """Return whether the application has set the capacity, even if to the default value."""
+    owner = next(base for base in cls.__mro__ if "mailbox_messages_max" in vars(base))
+    return owner is not AgentHooks
 
 
 def _never() -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
@@ -36,7 +37,7 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, take
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.message import Message, Sender
+from quorate.hosts.model.message import TELL_KEPT_S, Message, Sender
 from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
@@ -48,8 +49,6 @@ if TYPE_CHECKING:
     from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.context import AgentContext
 
-TELL_KEPT_S: Final = 30.0
-"""A tell that cannot be routed for this long becomes a dead letter."""
 S = TypeVar("S", bound=OutgoingMessage)
 LEFT_KEPT: Final = 4096
 
@@ -78,6 +77,7 @@ class Calls:
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
+        self._log_losses = partial(dead_letters.log_losses, context.on_problem)
         self._deadlines = context.group.deadlines
         self._own_loop = context.group.own_loop
         self._host_id = context.host_id
@@ -395,10 +395,12 @@ class Calls:
                 OutcomeUnknown(f"{what}: host {message.peer!r} did not answer by the deadline")
             )
             return
-        message.fail(self.giving_up.late_error(message, what))
+        refusal = self.finder.full_link_error(message.target, message)
+        message.fail(refusal or self.giving_up.late_error(message, what))
 
     def sweep(self) -> None:
-        """Discard old routing information."""
+        """Discard old routing information, and log the tells that were lost."""
+        self._log_losses()
         self.finder.sweep()
         self.breakers.sweep(self.now())
         while len(self._left) > LEFT_KEPT:
@@ -422,6 +424,7 @@ class Calls:
         self.finder.stop()
 
     async def wait_stopped(self) -> None:
+        self._log_losses()
         await self.finder.wait_stopped()
         await self._repeats.wait_stopped()
         await self.guaranteed.wait_stopped()

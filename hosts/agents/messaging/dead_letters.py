@@ -9,11 +9,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from hashlib import blake2b
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import NotFound, Refused, UsageError
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.message import Message
+
+LOSSES_SHOWN_S: Final = 600.0
+"""Lost tells are counted together and shown by health until none was lost for this long."""
 
 
 class DeadLetter(NamedTuple):
@@ -115,13 +118,37 @@ class DeadLetters:
         self._now = now
         self._kept: deque[DeadLetter] = deque(maxlen=kept_max)
         self.total = 0
+        self._last_loss: DeadLetter | None = None
+        self._losses = 0
+        self._has_unlogged_loss = False
 
     def add(self, target: str, message: Message, why: str) -> None:
         """Record a message that could not be delivered, or whose handling failed."""
         self.total += 1
         sender = message.sender
         who = "" if sender is None else sender.name or f"host {sender.host}"
-        self._kept.append(DeadLetter(self._now(), target, message.method, message.kind, who, why))
+        letter = DeadLetter(self._now(), target, message.method, message.kind, who, why)
+        self._losses = self._losses + 1 if self._has_recent_loss() else 1
+        self._has_unlogged_loss = True
+        self._last_loss = letter
+        self._kept.append(letter)
+
+    def _has_recent_loss(self) -> bool:
+        return self._last_loss is not None and self._now() - self._last_loss.at < LOSSES_SHOWN_S
+
+    def describe_losses(self) -> str:
+        """Describe the recent dead letters that cannot be retried. Empty if there are none."""
+        last = self._last_loss
+        if last is None or not self._has_recent_loss():
+            return ""
+        count = "1 tell was" if self._losses == 1 else f"{self._losses:,} tells were"
+        return f"{count} lost, most recently {last.method} to agent {last.target!r}: {last.why}"
+
+    def log_losses(self, log: Callable[[str], None]) -> None:
+        """Log one line if tells were lost since the last call."""
+        if self._has_unlogged_loss:
+            self._has_unlogged_loss = False
+            log(self.describe_losses())
 
     def keep(self, letter: DeadLetter, body: bytes, send: Callable[[], None]) -> None:
         """Add a guaranteed tell that ran out of attempts. `send()` queues it again."""

@@ -50,7 +50,7 @@ from quorate.hosts.model.durable_message import (
     line_of,
     waits,
 )
-from quorate.hosts.model.message import Sender
+from quorate.hosts.model.message import MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
 from quorate.hosts.model.names import home_of
 from quorate.hosts.model.turn import Turn, current_turn
 
@@ -172,9 +172,7 @@ class Keepalive:
         self._scheduler.call_later(FIRST_S, partial(self._check, activation, message))
 
     def _check(self, activation: Activation, message: Message) -> None:
-        if message.ended or not activation.alive:
-            return
-        if activation.turn_of(message) is not None or message in iter(activation.queue):
+        if activation.alive and not message.ended:
             self._extend(message)
             self._scheduler.call_later(EVERY_S, partial(self._check, activation, message))
 
@@ -193,8 +191,6 @@ class Keepalive:
 
 SENT: Final = ("consistency", "priority", "timeout")
 """The options that are sent with each attempt."""
-HELD_MESSAGES_MAX: Final = 65_536
-"""Messages that this host keeps for their senders."""
 LINE_MESSAGES_MAX: Final = 1000
 LINE_BYTES_MAX: Final = 64 << 20
 """The approximate limits on the stored messages from one agent to another."""
@@ -208,8 +204,7 @@ PAGE_ROWS: Final = 16
 class _PendingTell(NamedTuple):
     target: str
     method: str
-    args: tuple[Any, ...]
-    kwargs: dict[str, Any]
+    body: bytes
     options: dict[str, Any]
     sender: str
     retry: Retry
@@ -233,7 +228,7 @@ class GuaranteedSender:
         self._lines: dict[tuple[str, str], deque[_PendingTell]] = {}
         """(sender, target) -> the unacknowledged messages, in order."""
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
-        self._waiting = 0
+        self._waiting = self._waiting_bytes = 0
         self._stopped = False
         self._acknowledging = RedeliveryLoop(
             self._group.clock.monotonic,
@@ -259,14 +254,13 @@ class GuaranteedSender:
             options, known = taken_out(options, args, kwargs)
             starts = known.starts
         retry: Retry = options.get("retry") or RETRY
+        body = wire.encode_call(args, kwargs, method)
         if options["delivery"] == "exactly_once" and _commits(turn) and home_of(target) is None:
             assert turn is not None
-            body = wire.encode_call(args, kwargs, method)
             self._with_commit(turn, target, method, body, options.get("consistency"), retry)
             if starts is not None and self._directory.lookup(target) is None:
                 turn.on_closed.append(partial(self._start, turn, starts))
             return
-        args, kwargs = wire.isolated_call(args, kwargs, method)
         sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
         if starts is not None:
             sent[KNOWN] = ProxyTypeInfo(None, starts)
@@ -274,7 +268,7 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        self._put(_PendingTell(target, method, args, kwargs, sent, sender, retry))
+        self._put(_PendingTell(target, method, body, sent, sender, retry))
 
     # --- with the turn's commit -------------------------------------------------------------------
 
@@ -351,13 +345,14 @@ class GuaranteedSender:
     def _put(self, letter: _PendingTell) -> None:
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
-        if self._waiting >= HELD_MESSAGES_MAX:
+        if self._waiting_bytes >= WAITING_BYTES_MAX:
             raise Overloaded(
                 f"agent {letter.target!r}, {letter.method}: this host already has "
-                f"{HELD_MESSAGES_MAX} unacknowledged messages; the message was not sent",
+                f"{self._waiting_bytes} bytes of unacknowledged messages; the message was not sent",
                 retry_after=FULL_RETRY_AFTER_S,
             )
         self._waiting += 1
+        self._waiting_bytes += len(letter.body) + MESSAGE_BYTES
         letter = letter._replace(sent_at=self._group.clock.monotonic())
         key = (letter.sender, letter.target)
         line = self._lines.get(key)
@@ -373,13 +368,14 @@ class GuaranteedSender:
         line = self._lines[key]
         while line:
             await self._until_acknowledged(line[0])
-            line.popleft()
+            self._waiting_bytes -= len(line.popleft().body) + MESSAGE_BYTES
             self._waiting -= 1
         del self._lines[key]
 
     async def _until_acknowledged(self, letter: _PendingTell) -> None:
         def send(options: dict[str, Any]) -> AskHandle:
-            return self._ask(*letter[:4], options, self._sender(letter.sender))
+            call = letter.target, letter.method, *wire.decode_call(letter.body)
+            return self._ask(*call, options, self._sender(letter.sender))
 
         error = await self._acknowledging.deliver(
             send, letter.target, letter.options, letter.retry, letter.sent_at
@@ -394,8 +390,7 @@ class GuaranteedSender:
 
     def _keep_dead(self, letter: _PendingTell, who: str, why: str) -> None:
         dead = DeadLetter(self._group.clock.wall(), letter.target, letter.method, "tell", who, why)
-        body = wire.encode_call(letter.args, letter.kwargs, letter.method)
-        self._dead_letters.keep(dead, body, partial(self._put, letter))
+        self._dead_letters.keep(dead, letter.body, partial(self._put, letter))
 
     async def keep_for_client(
         self, target: str, durable: DurableMessage, id_: str, request_id: str
@@ -419,9 +414,7 @@ class GuaranteedSender:
             retry = Retry(
                 durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000
             )
-            letter = _PendingTell(
-                target, durable.method, *wire.decode_call(durable.body), options, "", retry
-            )
+            letter = _PendingTell(target, durable.method, durable.body, options, "", retry)
             self._keep_dead(letter, durable.sender, durable.why)
             return
         key = f"{target}*client*{letter_id(id_)}"
@@ -443,6 +436,8 @@ class GuaranteedSender:
 
     def stop(self) -> None:
         """Stop delivering. Unacknowledged messages are lost. Safe to call twice."""
+        if self._waiting and not self._stopped:
+            self._context.on_problem(f"the host stopped with {self._waiting} unacknowledged tells")
         self._stopped = True
         self._tasks.cancel()
 

@@ -311,11 +311,17 @@ class Inbox:
         origin = message.origin
         if message.ended:
             return
+        self._restore_time(message)
         if origin is not None:
             left = Moved(f"agent {name!r} left host {self._host_id!r}")
             self._give_back(origin.host, self._parts(name, 0, message), left)
         else:
             self._calls.finder.came_back(name, message)
+
+    def _restore_time(self, message: Message) -> None:
+        """Give a tell back the time that it spent in a mailbox, to find its agent again."""
+        if message.kind == "tell":
+            message.deadline += self._clock() - message.came_at
 
     def _parts(self, name: str, epoch: int, message: Message) -> wire.Envelope:
         """Rebuild the envelope of a message that came from another host."""
@@ -338,6 +344,7 @@ class Inbox:
         origin = message.origin
         if message.ended:
             return
+        self._restore_time(message)
         if message.kind == "call":
             message.fail(Fenced(f"agent {name!r} moved"))
         elif origin is not None:

@@ -1,10 +1,12 @@
 """Batches the envelopes for each peer into one message per event loop iteration.
 
 Invariants: envelopes for one peer are sent in the order in which they were added. If a request
-certainly was not sent, its sender is notified, in the same order. Replies are buffered while the
-connection is full, and nothing overtakes them. A reply that does not fit in that buffer is replaced
-by an error. Large batches for distant hosts are compressed. An envelope that exceeds a batch
-travels in the bulk lane, so that it does not delay Raft heartbeats and appends.
+certainly was not sent, its sender is notified, in the same order. Replies and forwarded messages
+are buffered while the connection is full, and nothing overtakes them. A reply that does not fit in
+that buffer is replaced by an error.
+
+Large batches for distant hosts are compressed. An envelope that exceeds a batch travels in the bulk
+lane, so that it does not delay Raft heartbeats and appends.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.congestion import LinkBacklog
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.context import AgentContext
+from quorate.hosts.model.message import MESSAGE_BYTES, WAITING_BYTES_MAX
 
 # --------------------------------------------------------------------------------------------------
 # Compresses large batches for distant hosts.
@@ -72,12 +75,10 @@ def unpacked(data: bytes) -> Any:
 Unsent = Callable[[], object]
 Row = tuple[wire.Envelope, Unsent]
 
-SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.FORWARD, wire.FLUSH, wire.PIECE))
+SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.PIECE))
 """The envelope kinds whose senders handle a failed send. Other kinds are buffered."""
-KEPT_BYTES_MAX: Final = 4 * 1024 * 1024
+KEPT_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The buffer limit for one peer. An empty buffer accepts one envelope of any size."""
-ENVELOPE_BYTES: Final = 64
-"""The overhead that is charged for an envelope in addition to its body."""
 AGAIN_S: Final = 0.05
 
 
@@ -163,19 +164,24 @@ class Outbox:
             if peer in self.congested and not self.congested[peer].measure(now):
                 del self.congested[peer]
 
+    def is_busy(self, peer: str) -> bool:
+        """Return whether the link to a peer works and has a backlog."""
+        return self._context.is_up(peer) and self._queued_bytes(peer) > 0
+
     def _queued_bytes(self, peer: str) -> int:
         queued_bytes = self._context.queued_bytes
         bulk_bytes = queued_bytes(peer, Lane.BULK) if peer in self._in_bulk else 0
-        return queued_bytes(peer, Lane.CALLS) + bulk_bytes
+        return queued_bytes(peer, Lane.CALLS) + bulk_bytes + self._buffered_bytes.get(peer, 0)
 
     def _send_all(self, peer: str, rows: list[Row]) -> None:
         for start, stop in _batch_ranges(rows):
             batch = rows[start:stop]
             # While replies are buffered, a later batch must not overtake them.
             if (self._buffered and peer in self._buffered) or not self._try_send(peer, batch):
-                self.unsent += len(batch)
-                for row in batch:
+                self.unsent += len(rows) - start
+                for row in rows[start:]:  # a smaller batch might fit, and overtake this one
                     self._buffer_or_fail(peer, row)
+                return
 
     def _try_send(self, peer: str, rows: list[Row]) -> bool:
         message: dict[str, Any] = {"type": wire.TYPE, "b": [envelope for envelope, _ in rows]}
@@ -213,7 +219,7 @@ class Outbox:
         if envelope[0] in SENT_AGAIN or not self._context.is_up(peer):
             unsent()
             return
-        size_bytes = self._buffered_bytes.get(peer, 0) + _size(envelope) + ENVELOPE_BYTES
+        size_bytes = self._buffered_bytes.get(peer, 0) + _size(envelope) + MESSAGE_BYTES
         if size_bytes > KEPT_BYTES_MAX and peer in self._buffered:
             if envelope[0] == wire.REPLY:
                 self._report_unsent(peer, envelope[1])

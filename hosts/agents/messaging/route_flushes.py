@@ -8,6 +8,7 @@ messages may still be in flight.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.hosts.agents.messaging.outbox import Outbox
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 FLUSH_TIMEOUT_S: Final = 1.0
+FORWARDED_TIMEOUT_S: Final = 10.0
+"""The limit for a flush that may be travelling behind a large forwarded mailbox."""
 
 
 class _Flush:
@@ -39,8 +42,11 @@ class Flushes:
         self._waiting: dict[int, _Flush] = {}
         self._token = context.group.rng.getrandbits(40) << 20
 
-    async def ask(self, target: str, host: str) -> bool:
-        """Return whether `host`, and each host that it forwards to, confirmed the flush."""
+    async def ask(self, target: str, host: str, is_patient: Callable[[str], bool]) -> bool:
+        """Return whether `host`, and each host that it forwards to, confirmed the flush.
+
+        The wait is extended while `is_patient(host)` is true.
+        """
         context = self._context
         if host != context.host_id and not context.is_up(host):
             return False
@@ -49,11 +55,15 @@ class Flushes:
         flush = self._waiting[token] = _Flush(context.loop.create_future())
         parts = [wire.FLUSH, token, target, context.host_id, 0, 0]
         self._outbox.add(host, parts, lambda: self._end(token, False))
-        timer = context.loop.call_later(FLUSH_TIMEOUT_S, self._end, token, False)
+        until = context.group.clock.monotonic() + FORWARDED_TIMEOUT_S
         try:
-            return await flush.waiter
+            while True:
+                await asyncio.wait([flush.waiter], timeout=FLUSH_TIMEOUT_S)
+                if flush.waiter.done():
+                    return flush.waiter.result()
+                if not is_patient(host) or context.group.clock.monotonic() >= until:
+                    return False
         finally:
-            timer.cancel()
             self._waiting.pop(token, None)
 
     def on_flushed(self, token: int, hops: int, last: bool) -> None:

@@ -29,16 +29,17 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.group.task_set import TaskSet
+from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import started
-from quorate.hosts.agents.messaging.route_flushes import Flushes
+from quorate.hosts.agents.messaging.route_flushes import FORWARDED_TIMEOUT_S, Flushes
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.message import Message, Sender
+from quorate.hosts.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
 from quorate.hosts.model.names import home_of
 
 if TYPE_CHECKING:
@@ -53,7 +54,7 @@ AGAIN_S: Final = 0.003
 AGAIN_MAX_S: Final = 0.25
 CHECK_AGAIN_S: Final = 0.25
 ROUTE_KEPT_S: Final = 30.0
-HELD_MESSAGES_MAX: Final = 65_536
+IDLE_ROUTES_MAX: Final = 4096
 OVERTAKEN_NAMES_MAX: Final = 4096
 
 OnDead = Callable[[str, Message, str], None]
@@ -170,7 +171,7 @@ class MessageRouter:
         else:
             route.has_tells = True
         self._counts["remote"] += 1
-        self._outbox.add(route.host, parts, lambda: self._on_unsent(target, message))
+        self._outbox.add(route.host, parts, lambda: self._on_unsent(target, route.host, message))
 
     def _admit(self, route: Route, message: Message, parts: wire.Envelope) -> None:
         """Raise `Overloaded` if the link is too slow for an ask's deadline."""
@@ -182,10 +183,25 @@ class MessageRouter:
         # The agent's host counts from the arrival, and must not start a call that was given up.
         parts[9] = max(1, parts[9] - int(link.wait_s * 1000))
 
-    def _on_unsent(self, target: str, message: Message) -> None:
+    def _on_unsent(self, target: str, host: str, message: Message) -> None:
         """Reroute a message that could not be sent."""
         self.forget(message)
         self.came_back(target, message)
+        if not message.ended and self._outbox.is_busy(host):
+            self.holds[target].full_link = host
+            if message.kind == "tell":  # it has a route, and waits only for room
+                message.deadline = self._clock() + TELL_KEPT_S
+
+    def full_link_error(self, target: str, message: Message) -> Overloaded | None:
+        """Return the error for an expired message if it was waiting for room on a link."""
+        hold = self.holds.get(target)
+        if hold is None or not hold.full_link or not self._context.is_up(hold.full_link):
+            return None
+        return OverloadTimeout(
+            f"agent {target!r}, {message.method}: the link to host {hold.full_link!r} was full "
+            "until the deadline; the call was not sent",
+            retry_after=FULL_RETRY_AFTER_S,
+        )
 
     def came_back(
         self, target: str, message: Message, peer: str = "", hint: tuple[str, int] = ("", 0)
@@ -234,10 +250,11 @@ class MessageRouter:
     # --- holding ----------------------------------------------------------------------------------
 
     def _put(self, hold: HeldMessages, target: str, message: Message) -> None:
-        if len(hold) >= HELD_MESSAGES_MAX:
-            text = f"{HELD_MESSAGES_MAX} messages are already waiting for agent {target!r}"
+        if message.kind == "tell" and hold.size_bytes >= WAITING_BYTES_MAX:
+            text = f"{hold.size_bytes} bytes of messages are already waiting for agent {target!r}"
             self.end_badly(target, message, Overloaded(text, retry_after=FULL_RETRY_AFTER_S))
             return
+        hold.size_bytes += message.size_bytes()
         hold.fresh.append(message)
 
     def hold(self, target: str) -> HeldMessages:
@@ -253,6 +270,7 @@ class MessageRouter:
     async def _find(self, target: str, hold: HeldMessages) -> None:
         """Locate the agent, flush the old routes, and send the held messages."""
         await asyncio.sleep(0)  # collect the messages that return in this iteration
+        had_tells = target in self.routes and self.routes[target].has_tells
         try:
             while until := self._until(target, hold):
                 await self._back_off(target, hold, until)
@@ -268,6 +286,8 @@ class MessageRouter:
                         self.send_to(target, host, epoch, message)
                     else:  # one of them was returned immediately
                         self.came_back(target, message)
+                if had_tells and target in self.routes:  # they may still be in the mailbox
+                    self.routes[target].has_tells = True
                 return
         except QuorateError as error:
             for message in hold.take():
@@ -283,9 +303,10 @@ class MessageRouter:
         for message in hold.messages():
             if message.deadline <= now:
                 error = Timeout(f"{message.method}: {self._why_undelivered(target)}")
-                self.end_badly(target, message, error)
+                self.end_badly(target, message, self.full_link_error(target, message) or error)
             elif not message.ended:
                 last = max(last, message.deadline)
+        hold.discard_ended()
         return last
 
     def _why_undelivered(self, target: str) -> str:
@@ -362,7 +383,17 @@ class MessageRouter:
             return False
         back, hint = len(hold.returned), hold.hint
         self._counts["flushes"] += len(old_routes)
-        answered = await asyncio.gather(*(self._flushes.ask(target, host) for host in old_routes))
+        binding = self._directory.lookup(target)
+
+        def may_overtake_tells(host: str) -> bool:
+            """If the old or the new host has failed, nothing is gained by waiting."""
+            if route is None or not route.has_tells or binding is None:
+                return False
+            is_healthy = self._context.is_up(host) and self._directory.has_lease(host)
+            return is_healthy and self._directory.runs(binding)
+
+        flushes = (self._flushes.ask(target, host, may_overtake_tells) for host in old_routes)
+        answered = await asyncio.gather(*flushes)
         if not all(answered):
             self._overtaken[target] = self.last_id
         if self.routes.get(target) is route and route is not None:
@@ -387,8 +418,12 @@ class MessageRouter:
         """Forget routes that were not used for a while."""
         before = self._clock() - ROUTE_KEPT_S
         old = [n for n, route in self.routes.items() if route.used_at < before and not route.asks]
-        for name in old:
-            del self.routes[name]
+        for number, name in enumerate(reversed(old)):
+            # Tells may still be in the mailbox. If the agent then moves, only a flush along their
+            # route keeps new messages behind them.
+            is_needed = self.routes[name].has_tells and self._directory.peek(name) is not None
+            if not is_needed or number >= IDLE_ROUTES_MAX:
+                del self.routes[name]
         while len(self._overtaken) > OVERTAKEN_NAMES_MAX:
             del self._overtaken[next(iter(self._overtaken))]
 
@@ -403,12 +438,22 @@ class MessageRouter:
 
     # --- shutdown ---------------------------------------------------------------------------------
 
+    async def wait_sent(self, until: float) -> None:
+        """Let the messages that wait for room on a link leave, such as a forwarded mailbox."""
+        until = min(until, self._clock() + FORWARDED_TIMEOUT_S)
+        while self._clock() < until:
+            is_held = any(hold.full_link for hold in self.holds.values())
+            if not is_held and not any(map(self._outbox.is_busy, self._outbox.congested)):
+                return
+            await asyncio.sleep(CHECK_AGAIN_S)
+
     def stop(self) -> None:
         """Fail all held messages. Safe to call twice."""
         self._stopped = True
-        for hold in self.holds.values():
+        for target, hold in self.holds.items():
             for message in hold.take():
-                message.fail(NotCommitted(f"{message.method}: the host stopped before it was sent"))
+                error = NotCommitted(f"{message.method}: the host stopped before it was sent")
+                self.end_badly(target, message, error)
         self._tasks.cancel()
         self._flushes.stop()
 

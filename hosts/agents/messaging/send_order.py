@@ -34,7 +34,7 @@ class Route:
 class HeldMessages:
     """The messages for one agent that wait until their destination is known."""
 
-    __slots__ = ("closed", "fresh", "hint", "returned", "returned_by")
+    __slots__ = ("closed", "fresh", "full_link", "hint", "returned", "returned_by", "size_bytes")
 
     def __init__(self) -> None:
         self.returned: deque[Message] = deque()
@@ -46,6 +46,15 @@ class HeldMessages:
         """The hosts that returned a message. They accept no more until they are reopened."""
         self.hint: tuple[str, int] = ("", 0)
         """The latest (host, epoch) that was reported with a returned message."""
+        self.full_link = ""
+        """The agent's host, if the messages wait for room on the link to it."""
+        self.size_bytes = 0
+
+    def discard_ended(self) -> None:
+        """Free the room of the messages that have ended."""
+        self.returned = deque(message for message in self.returned if not message.ended)
+        self.fresh = deque(message for message in self.fresh if not message.ended)
+        self.size_bytes = sum(message.size_bytes() for message in self.messages())
 
     def take(self) -> list[Message]:
         """Remove and return the messages that have not ended, in order."""

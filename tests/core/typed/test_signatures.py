@@ -13,7 +13,7 @@ from pydantic import EmailStr, ImportString
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.typed.results import answer_reader
-from quorate.hosts.model.envelope import isolated_call
+from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.signatures import signature_of
 from quorate.hosts.sync.wrapping_rules import in_threads
 from tests.core.typed.cases import ACCOUNT, CARD
@@ -64,7 +64,7 @@ class Shop(Shelf[Card]):
 def arrives(method, *args, **kwargs):
     signature = signature_of(method, "it", Shop)
     signature.check(args, kwargs)
-    return signature.read(*isolated_call(args, kwargs, "it"))
+    return signature.read(*decode_call(encode_call(args, kwargs, "it")))
 
 
 @pytest.mark.parametrize(

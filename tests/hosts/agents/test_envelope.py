@@ -69,7 +69,7 @@ def test_arguments_come_out_as_they_went_in(args: list[Any], kwargs: dict[str, A
 
 def test_nothing_mutable_is_shared_between_agents_of_one_host() -> None:
     basket = {"apple": [1]}
-    (inside,), _ = wire.isolated_call((basket,), {}, "add")
+    (inside,), _ = wire.decode_call(wire.encode_call((basket,), {}, "add"))
     basket["apple"].append(2)
     assert inside == {"apple": [1]}
     answer = wire.isolated_answer(basket, "total")

@@ -14,10 +14,12 @@ import pytest
 from quorate import Host
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.messaging.outbox import KEPT_BYTES_MAX, Outbox, Row
+from quorate.hosts.agents.messaging.outbox import Outbox, Row
 from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe
+
+KEPT_BYTES_MAX = 4 << 20
 
 
 @contextmanager
@@ -67,8 +69,9 @@ def test_an_answer_that_is_thrown_away_is_noticed(
 
 @pytest.mark.runner(fixture="harness")
 async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
-    harness: AgentCluster,
+    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(f"{Outbox.__module__}.KEPT_BYTES_MAX", KEPT_BYTES_MAX)
     a, b, _ = harness.hosts
     keeper = await a.agents.start(Keeper, harness.name(), args={"first": 1}, hints={"host": "b"})
     await keeper.echo("hello")
