@@ -7,6 +7,7 @@ conversion, retries and stream resumption happen in the client, with the same co
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from functools import partial
 from itertools import count
@@ -20,7 +21,6 @@ from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
-from quorate.hosts.agents.messaging.calls import TELL_KEPT_S
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.guaranteed_tells import (
     SENT,
@@ -39,7 +39,6 @@ from quorate.hosts.agents.messaging.proxy_types import (
     taken_out,
 )
 from quorate.hosts.agents.runs import proxy_interceptor
-from quorate.hosts.client import frames
 from quorate.hosts.client.connection import log
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.start_options import StartOptions
@@ -47,6 +46,7 @@ from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.message import MESSAGE_BYTES, TELL_KEPT_S, WAITING_BYTES_MAX
 from quorate.hosts.model.signatures import Signature
 
 Call = tuple[str, str, Args, Named, "Named | None"]
@@ -134,7 +134,7 @@ class RemoteCalls:
         self._acknowledging = RedeliveryLoop(
             self._now, link.rng.random, lambda: link.closed, transport.error_log, link.timeout_s
         )
-        self._held = self._held_bytes = 0
+        self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
 
     def method_of(self, target: str, method: str) -> None:
@@ -178,8 +178,13 @@ class RemoteCalls:
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
         if known.timeout_s:
             travel["method_s"] = known.timeout_s
-        message = target, method, encode_call(args, kwargs, method), travel
+        body = encode_call(args, kwargs, method)
+        message = target, method, body, travel
         exchange = self._link.make(name, timeout_s, changes=True, lasts=lasts)
+        if name == "agents.tell":
+            exchange.until = math.inf
+            self._tell_bytes += (size_bytes := len(body) + MESSAGE_BYTES)
+            exchange.over.add_done_callback(lambda _: self._release(size_bytes))
         exchange.what = f"agent {target!r}, {method}"
         exchange.request_id = options.get("request_id", "")
         starting = cast("StartOptions | None", known.starts)
@@ -203,10 +208,19 @@ class RemoteCalls:
 
     def tell(self, *call: *Call) -> None:
         once = (call[4] or {}).get("delivery", "at_most_once") == "at_most_once"
+        if self._tell_bytes >= WAITING_BYTES_MAX:
+            raise Overloaded(
+                f"agent {call[0]!r}, {call[1]}: {self._tell_bytes} bytes of this client's tells "
+                "are already waiting to be acknowledged; it was not sent",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
         self._link.own_loop.call(partial(self._tell if once else self._hold, call))
 
     def _tell(self, call: Call) -> None:
-        self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=False)[0].answer)
+        self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=True)[0].answer)
+
+    def _release(self, size_bytes: int) -> None:
+        self._tell_bytes -= size_bytes
 
     def _follow(self, telling: asyncio.Future[Any]) -> None:
         self._telling.add(telling)
@@ -216,7 +230,14 @@ class RemoteCalls:
         self._telling.discard(telling)
         why = "the client is closed" if telling.cancelled() else telling.exception()
         if why is not None:
-            log.warning("a tell may not have arrived: %s", why)
+            if not self._unlogged_losses:  # the tells that fail together get one line
+                self._link.loop.call_soon(self._log_losses, why)
+            self._unlogged_losses += 1
+
+    def _log_losses(self, why: object) -> None:
+        losses, self._unlogged_losses = self._unlogged_losses, 0
+        what = "a tell" if losses == 1 else f"{losses:,} tells"
+        log.warning("%s may not have arrived: %s", what, why)
 
     def _hold(self, call: Call) -> None:
         """Keep a guaranteed tell in this client until the agent has acknowledged it."""
@@ -226,13 +247,6 @@ class RemoteCalls:
             {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
         )
         body = encode_call(args, kwargs, method)
-        if self._held >= frames.CALLS_MAX or self._held_bytes + len(body) > frames.CALLS_BYTES_MAX:
-            raise Overloaded(
-                f"agent {target!r}, {method}: {self._held} messages of this client "
-                f"({self._held_bytes} bytes) are already waiting to be acknowledged; it was not "
-                "sent",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
         sent: Named = {name: options[name] for name in SENT if name in options}
         sent[KNOWN] = ProxyTypeInfo(None, known.starts)
         if options["delivery"] == "exactly_once":
@@ -242,7 +256,7 @@ class RemoteCalls:
         held = _PendingTell(
             method, body, sent, retry, tracing.capture(), self._now(), "request_id" in options
         )
-        self._held, self._held_bytes = self._held + 1, self._held_bytes + len(body)
+        self._tell_bytes += len(body) + MESSAGE_BYTES
         line = self._lines.setdefault(target, deque())
         line.append(held)
         if len(line) == 1:
@@ -259,7 +273,7 @@ class RemoteCalls:
                 log.warning("a tell to agent %r could not be delivered: %s", target, error)
                 await self._keep_dead(target, held, error)
             line.popleft()
-            self._held, self._held_bytes = self._held - 1, self._held_bytes - len(held.body)
+            self._release(len(held.body) + MESSAGE_BYTES)
         del self._lines[target]
 
     async def _until_acknowledged(
@@ -302,8 +316,10 @@ class RemoteCalls:
     # --- shutdown ---------------------------------------------------------------------------------
 
     async def stop(self) -> None:
-        """Wait for pending tells for up to one call timeout, and then stop all retries."""
-        if self._telling:
+        """Wait for pending tells until a call timeout brings no progress, and stop all retries."""
+        before_bytes = math.inf
+        while self._telling and self._tell_bytes < before_bytes:
+            before_bytes = self._tell_bytes
             await asyncio.wait(self._telling, timeout=self._link.timeout_s)
         self._repeats.stop()
         await self._repeats.wait_stopped()

@@ -2,6 +2,7 @@
 
 Invariants:
 - Calls are sent in the order in which they were made, on the connection that is current then.
+  They wait here while the host has no room. Only a wait for a result lets later calls pass.
 - This module resends a call only if it is read-only or certainly had no effect.
 - A host that is leaving keeps its connection until it has answered the calls that it received.
 """
@@ -18,7 +19,7 @@ from contextvars import Context
 from typing import Any, Final
 
 from quorate.core import codec, tracing
-from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics
+from quorate.core.admission import Admission, LineStatistics
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     ConfigError,
@@ -65,6 +66,9 @@ TRACED: Final = ("agents.", "runs.")
 """Prefixes of the calls that carry a trace context, because they send or store a message."""
 VITAL: Final = ("pulse", "leases.renew")
 """Calls that bypass the limits and the send queue, so that a busy client keeps its leases."""
+RESULT_WAITS: Final = ("jobs.ended", "run.answer")
+RESULT_WAITS_RATIO: Final = 0.9
+"""Waits for results leave the rest of the host's room to the calls that may produce the results."""
 
 
 class ClusterLink:
@@ -94,6 +98,11 @@ class ClusterLink:
         self._open: dict[int, PendingCall] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
+        self._deferred: OrderedDict[int, bytes] = OrderedDict()
+        """The `RESULT_WAITS` that have left `_unsent` until there is room for them."""
+        self._sent_bytes = 0
+        self._is_full = False
+        """Whether the unsent calls wait for room on the host."""
         self._backlog = Admission("the connection of this client", LineStatistics())
         self._sent_at = 0.0
         self._sent_on: dict[int, Connection] = {}
@@ -134,13 +143,8 @@ class ClusterLink:
     def make(
         self, name: str, timeout_s: float, *, changes: bool = False, lasts: bool = False
     ) -> PendingCall:
-        """Create a call to pass to `send`. Raises `Overloaded` and the errors of `check`."""
+        """Create a call to pass to `send`. Raises the errors of `check`."""
         self.check()
-        if len(self._open) >= frames.CALLS_MAX and name not in VITAL:
-            raise Overloaded(
-                f"{frames.CALLS_MAX} calls of this client are already in flight; it was not sent",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
         self._number += 1
         made = self._open[self._number] = PendingCall(
             self, self._number, name, timeout_s=timeout_s, changes=changes, lasts=lasts
@@ -148,20 +152,12 @@ class ClusterLink:
         return made
 
     def send(self, exchange: PendingCall, args: tuple[Any, ...]) -> PendingCall:
-        """Queue a call for sending.
-
-        `UsageError` and `Overloaded` are raised and also end the call.
-        """
+        """Queue a call for sending. A `UsageError` is raised and also ends the call."""
         vital = exchange.name in VITAL
         try:
             body = pack(args, exchange.what)
             if exchange.name.startswith(TRACED) and (carried := tracing.capture()):
                 exchange.carried = codec.dumps(carried)
-            if self._open_bytes + len(body) > frames.CALLS_BYTES_MAX and not vital:
-                raise Overloaded(
-                    f"the open calls of this client have {self._open_bytes} bytes; it was not sent",
-                    retry_after=FULL_RETRY_AFTER_S,
-                )
         except QuorateError as error:
             exchange.fail(error)
             raise
@@ -189,7 +185,8 @@ class ClusterLink:
 
     def unsent_error(self, call: PendingCall) -> QuorateError:
         """Return the error for a call that has not been sent by its deadline."""
-        if self._sent_at > call.made_at and not self.last_error:
+        is_busy = self._is_full or self._sent_at > call.made_at
+        if is_busy and call.id not in self._deferred and not self.last_error:
             return self._backlog.on_expired(ticket_of(call), self.loop.time())
         return Timeout(f"{call.what} was not sent: {self.last_error or 'the deadline passed'}")
 
@@ -200,7 +197,11 @@ class ClusterLink:
         self._unsent.pop(id_, None)
         if self._unsent and exchange.sent:
             self._backlog.on_finish(ticket_of(exchange), exchange.sent_at, self.loop.time())
-        self._sent_on.pop(id_, None)
+        self._deferred.pop(id_, None)
+        if self._sent_on.pop(id_, None) is not None:
+            self._sent_bytes -= exchange.size_bytes
+        if self._is_full or self._deferred:
+            self._to_send.set()
 
     def check(self) -> None:
         """Raise `Stopped` if closed, or `UsageError` on another loop or after a fork."""
@@ -368,12 +369,30 @@ class ClusterLink:
             if isinstance(error, RemovedFromCluster) and self._dialler.has_alternatives:
                 connection.leaving.set()
 
+    def _take_next(self, connection: Connection) -> tuple[int, bytes] | None:
+        """Remove and return the ID and body of the next call, if the host has room for it."""
+        may_wait = len(self._sent_on) < RESULT_WAITS_RATIO * connection.calls_max
+        while self._unsent:
+            exchange = self._open[next(iter(self._unsent))]
+            self._is_full = (
+                len(self._sent_on) >= connection.calls_max
+                or self._sent_bytes + exchange.size_bytes > frames.CALLS_BYTES_MAX
+            )
+            if self._is_full and exchange.name not in VITAL:
+                return None
+            body = self._unsent.pop(exchange.id)
+            if may_wait or exchange.name not in RESULT_WAITS:
+                return exchange.id, body
+            self._deferred[exchange.id] = body
+        self._is_full = False
+        return self._deferred.popitem(last=False) if may_wait and self._deferred else None
+
     async def _send_frames(self, connection: Connection) -> None:
         while True:
             if connection.notes:
                 await connection.send(connection.notes.popleft())
-            elif self._unsent and not connection.leaving.is_set():
-                id_, body = self._unsent.popitem(last=False)
+            elif not connection.leaving.is_set() and (call := self._take_next(connection)):
+                id_, body = call
                 exchange = self._open[id_]
                 if connection.calls is not None and exchange.name not in connection.calls:
                     exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
@@ -395,11 +414,12 @@ class ClusterLink:
                     continue
                 left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
                 exchange.sent, self._sent_on[id_] = True, connection
+                self._sent_bytes += len(body)
                 await connection.send(
                     frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
                 )
             else:
-                if self._backlog.late_flows:
+                if self._backlog.late_flows and not self._unsent:
                     self._backlog.on_empty(self.loop.time())
                 self._to_send.clear()
                 await self._to_send.wait()

@@ -9,6 +9,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
@@ -29,6 +30,7 @@ class Carrier(Protocol):
     """The parts of `ClusterLink` that a pending call uses."""
 
     loop: asyncio.AbstractEventLoop
+    last_error: str
 
     def unsent_error(self, call: PendingCall, /) -> QuorateError: ...
     def note(self, frame: frames.Request) -> None: ...
@@ -54,6 +56,8 @@ class PendingCall:
         """Whether the request only waits for something, as a watch does."""
         self.made_at = self.sent_at = link.loop.time()
         self.until = self.made_at + timeout_s
+        """Infinite for a tell, which expires only if the client has no connection."""
+        self._timeout_s = timeout_s
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0
         self.carried = b""
@@ -150,10 +154,14 @@ class PendingCall:
         self._end()
 
     def _on_deadline(self) -> None:
-        if not self.sent:
-            self.fail(self._link.unsent_error(self))
-        elif not self._lasts:
-            self._give_grace()
+        link = self._link
+        if self.sent:
+            if not self._lasts:
+                self._give_grace()
+        elif self.until == math.inf and not link.last_error:
+            self._timer = link.loop.call_later(self._timeout_s, self._on_deadline)
+        else:
+            self.fail(link.unsent_error(self))
 
     def _give_grace(self) -> None:
         self._timer.cancel()

@@ -109,7 +109,8 @@ class CallHandler:
     def announce(self) -> None:
         """Tell the client this host's release and calls, unless its release would hang up."""
         if self.client.release not in ("", OLD_RELEASE):
-            self._send(frames.ABOUT, NOTICE, {"release": VERSION, "calls": sorted(CALLS)})
+            about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
+            self._send(frames.ABOUT, NOTICE, about)
 
     def enable_notices(self, route: list[Any]) -> None:
         """Note that the client supports `HOSTS` and `LEAVING`. For `route`, see

@@ -167,13 +167,9 @@ async def test_past_a_limit_a_call_fails_and_the_connection_stays(monkeypatch) -
         assert len([record async for record in client.kv.range("k/")]) == 17
         with pytest.raises(quorate.LimitExceeded, match="the limit is"):
             await client.agents.get("any").take(*[bytes(1_000_000)] * 34)
-        monkeypatch.setattr(frames, "CALLS_MAX", 20)
-        ends = await asyncio.gather(
-            *(client.kv.get("x") for _ in range(21)), return_exceptions=True
-        )
-        assert (ends[0], type(ends[-1])) == (None, quorate.Overloaded)
         assert client.statistics()["connections_total"] == 1
 
+        monkeypatch.setattr(frames, "CALLS_MAX", 20)
         monkeypatch.setattr(connection, "UNSENT_BYTES_MAX", 1_500_000)
         unread = connection.CallHandler(host, "admin", lambda *_: None)
         for id_ in range(30):

@@ -1,0 +1,101 @@
+"""A client's calls wait for room on its host, and waits for results leave room for other calls."""
+
+import asyncio
+
+import pytest
+
+import quorate
+from quorate.hosts.admin.rpc.connection import CALLS, NOTICE, CallHandler
+from quorate.hosts.client import calls, connection, frames
+from tests.hosts.client.cluster_support import Shop, connected, scenario, served, signs, until
+
+pytestmark = pytest.mark.sockets
+
+
+@pytest.fixture(autouse=True)
+def small_host(monkeypatch):
+    monkeypatch.setattr(frames, "CALLS_MAX", 20)
+    monkeypatch.setattr(frames, "CALLS_BYTES_MAX", 50_000)
+
+
+@pytest.mark.parametrize("size_bytes", [1, 10_000])
+@scenario
+async def test_writes_wait_for_room_in_order(size_bytes):
+    async with connected() as (host, client):
+        await asyncio.gather(*(client.kv.put(f"k/{n:02}", bytes(size_bytes)) for n in range(60)))
+        watch = host.kv.watch("k/", after=0)
+        assert [(await anext(watch)).key for _ in range(60)] == [f"k/{n:02}" for n in range(60)]
+
+
+@scenario
+async def test_a_host_that_announces_no_limit_gets_no_more_than_the_old_one(monkeypatch):
+    about = {"release": "0.2.0", "calls": sorted(CALLS)}
+    monkeypatch.setattr(
+        CallHandler, "announce", lambda self: self._send(frames.ABOUT, NOTICE, about)
+    )
+    monkeypatch.setattr(frames, "OLD_CALLS_MAX", 20)
+    async with connected() as (_, client):
+        assert await asyncio.gather(*(client.kv.get("k") for _ in range(60))) == [None] * 60
+
+
+@scenario
+async def test_without_room_a_call_expires_and_a_tell_does_not(monkeypatch):
+    monkeypatch.setattr(calls, "TELL_KEPT_S", 0.01)
+    async with connected() as (host, client):
+        shop = await client.agents.start(Shop, "shop")
+        asks = [shop.ask.hang() for _ in range(20)]
+        shop.tell.note("told")
+        await signs["noted hanging"].wait()
+        with pytest.raises(quorate.Overloaded) as refusal:
+            await client.kv.put("k", 1, timeout=0.2)
+        assert isinstance(refusal.value, TimeoutError)
+        assert refusal.value.retry_after
+        signs["never"].set()
+        await asyncio.gather(*(ask.future for ask in asks))
+        assert (await shop.note())[-1] == "told"
+        assert await host.kv.get("k") is None
+
+
+@scenario
+async def test_a_client_can_work_on_the_jobs_that_it_awaits(timeout_s=60):
+    async with connected() as (_, client):
+        queue = client.queue("q")
+        results = asyncio.gather(*await queue.put_many(range(30)), return_exceptions=True)
+        await until(lambda: len(served()) >= 18)
+        await client.kv.get("k", timeout=timeout_s)
+        for _ in range(30):
+            job = await anext(queue.take(ttl=600))
+            await job.done("done")
+        assert await results == ["done"] * 30
+
+
+def test_waits_that_use_all_the_room_are_noticed(monkeypatch):
+    monkeypatch.setattr(connection, "RESULT_WAITS", ())
+    with pytest.raises(quorate.Overloaded):
+        test_a_client_can_work_on_the_jobs_that_it_awaits(timeout_s=0.2)
+
+
+@scenario
+async def test_tells_are_limited_in_bytes(monkeypatch):
+    monkeypatch.setattr(calls, "WAITING_BYTES_MAX", 5000)
+    async with connected() as (_, client):
+        shop = await client.agents.start(Shop, "shop")
+        for count in (1, 2):
+            shop.tell.note("x" * 5000)
+            with pytest.raises(quorate.Overloaded):
+                shop.tell.note("refused")
+            assert len(await shop.note()) == count
+
+
+@scenario
+async def test_tells_that_the_host_refuses_reach_the_log_and_health(monkeypatch, caplog):
+    monkeypatch.setattr(Shop, "mailbox_messages_max", 1)
+    async with connected() as (_, client):
+        shop = await client.agents.start(Shop, "shop")
+        shop.tell.hang()
+        await signs["noted hanging"].wait()
+        for number in range(4):
+            shop.tell.note(number)
+        assert "3 tells were lost" in (await client.health()).text
+        signs["never"].set()
+    assert "may not have arrived" in caplog.text
