@@ -10,7 +10,7 @@ import asyncio
 from typing import Any, Final, TypedDict
 
 from quorate.core import tracing
-from quorate.core.errors import UnknownClass, UsageError
+from quorate.core.errors import MailboxFull, UnknownClass, UsageError
 from quorate.core.machine.commands import Policy
 from quorate.core.old_releases import NO_MESSAGE_OPTION, Unsupported
 from quorate.core.pagination import PageBudget
@@ -25,6 +25,7 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
 
 MAIN: Final = "__main__"
@@ -122,7 +123,12 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
 async def tell(call: Call, message: Message) -> None:
     name, method, args, kwargs, options = opened(call, message)
     options.pop(STREAM, None)
-    call.host.runtime.agents.parts.calls.tell(name, method, args, kwargs, options)
+    parts = call.host.runtime.agents.parts
+    try:
+        parts.calls.tell(name, method, args, kwargs, options)
+    except MailboxFull as error:  # the client's `tell` has already returned
+        parts.dead_letters.add(name, AgentMessage("tell", method), str(error))
+        raise
 
 
 async def keep_dead(
