@@ -254,7 +254,8 @@ class Activation:
         message.came_at = self.host.now()
         if message.chain and self.name in message.chain and self._reenter(message):
             return
-        if len(self.queue) >= self.queue_max and message.kind != "call":
+        overflows = len(self.queue) >= self.queue_max
+        if overflows and message.kind != "call":
             self._overflow(message)
         has_terms = message.options or self.cls.terms
         if has_terms and message.kind == "ask" and not self.host.on_asked(self, message):
@@ -269,6 +270,8 @@ class Activation:
         if has_priority and not isinstance(self.queue, PriorityMailbox):
             self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
+        if overflows:
+            self._overflow_bytes += message.size_bytes()
         if self._arrivals is not None:
             self._arrivals.append(message)
             _wake_up(self._still)
@@ -318,7 +321,6 @@ class Activation:
         # An ask of this host would take the same memory if it waited anywhere else.
         if self._overflow_bytes >= WAITING_BYTES_MAX and not (is_ask and message.origin is None):
             raise self._refuse(f"with over {WAITING_BYTES_MAX} bytes")
-        self._overflow_bytes += message.size_bytes()
 
     def _recount(self, now: float) -> None:
         """Free the room of the asks whose callers have given up."""
