@@ -9,13 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from sys import getsizeof
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import QuorateError
 from quorate.hosts.model.method_latency import Timing
-
-if TYPE_CHECKING:
-    from quorate.hosts.model.turn import Turn
 
 WAITING_BYTES_MAX: Final = 256 << 20
 """The limit of each place where messages wait, such as a mailbox."""
@@ -119,7 +116,8 @@ class Message:
         """How often it was returned unhandled."""
         self.degraded = False
         self.ended = False
-        self.shared_turn: Turn | None = None
+        self.shared_turn: Any = None
+        """The shared `Turn` that is handling it, if any."""
         self.work: Work | None = None
         self.on_end: Callable[[BaseException | None], None] | None = None
 

@@ -54,10 +54,11 @@ class Flushes:
         token = self._token
         flush = self._waiting[token] = _Flush(context.loop.create_future())
         parts = [wire.FLUSH, token, target, context.host_id, 0, 0]
-        self._outbox.add(host, parts, lambda: self._end(token, False))
         until = context.group.clock.monotonic() + FORWARDED_TIMEOUT_S
         try:
             while True:
+                # It is repeated, because a connection on its route may have broken meanwhile.
+                self._outbox.add(host, parts, lambda: self._end(token, False))
                 await asyncio.wait([flush.waiter], timeout=FLUSH_TIMEOUT_S)
                 if flush.waiter.done():
                     return flush.waiter.result()
