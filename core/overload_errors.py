@@ -6,6 +6,8 @@ which is what HTTP clients, logs and hosts of earlier releases see.
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.core import errors
 
 
@@ -18,3 +20,12 @@ class BreakerOpen(errors.BreakerOpen, errors.Timeout):  # pyright: ignore[report
 
 
 OverloadTimeout, BreakerTimeout = Overloaded, BreakerOpen
+
+TIMEOUT_REFUSALS: Final = {kind.__name__: kind for kind in (OverloadTimeout, BreakerTimeout)}
+IS_TIMEOUT: Final = "is_timeout"
+"""The field that marks an encoded error as one of these. Earlier releases ignore it."""
+
+
+def is_plain_timeout(error: BaseException) -> bool:
+    """Return whether an error is a `Timeout` and not a refusal."""
+    return isinstance(error, errors.Timeout) and not isinstance(error, Overloaded | BreakerOpen)

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import Timeout
+from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import are_simple
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.former_names import common_name
@@ -177,6 +178,8 @@ async def started(messages: Iterable[object], until: float) -> bool:
         if known is not None and known.starts is not None:
             try:
                 await known.starts(until)
+            except OverloadTimeout:
+                raise
             except Timeout as error:  # the agent may still start, but no message was sent
                 raise Timeout(str(error)) from error
             return True

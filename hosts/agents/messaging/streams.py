@@ -24,6 +24,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.rpc import Reply
+from quorate.core.overload_errors import is_plain_timeout
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.outgoing_message import Caller, OutgoingMessage
 from quorate.hosts.model import envelope as wire
@@ -190,7 +191,7 @@ class Stream:
                 except Unavailable as error:
                     if broke is None:
                         broke, until = error, now() + message.wait_s
-                    if not self._again or isinstance(error, Timeout) or now() >= until:
+                    if not self._again or is_plain_timeout(error) or now() >= until:
                         raise
                     self._outcome.record(error)
                     await asyncio.sleep(AGAIN_S)
