@@ -44,6 +44,7 @@ from quorate.core.group.loop_guard import fail_soon
 from quorate.core.group.rpc import STORE_WRITE, Reply
 from quorate.core.group.rpc import answer as answer_request
 from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
+from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
 
 READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
@@ -108,6 +109,8 @@ class StoreRpc:
                 reply([True, *self._large_messages.keep(answer)])
             else:
                 reply([True, answer])
+        except OverloadTimeout as refusal:
+            reply(refusal)  # earlier releases accept no further field in the list below
         except QuorateError as error:
             reply([False, type(error).__name__, str(error)[:500], error.outcome])
         except (TypeError, ValueError, KeyError, IndexError) as error:
@@ -162,6 +165,9 @@ class StoreRpc:
             answer = await self._plane.group.requests.ask(peer, method, args, timeout_s)
         except LimitExceeded:  # the request was not sent
             answer = await self._ask_long(peer, method, args, timeout_s)
+        except OverloadTimeout:
+            self._plane.silence.on_answer(peer)
+            raise
         except Unsupported as error:
             raise NotCommitted(
                 f"host {peer!r} has not opened its stores yet; its disk may be full"

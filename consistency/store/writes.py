@@ -287,7 +287,8 @@ class Writes:
             write = await attempt(wanted._replace(until=share) if degraded else wanted)
             return self._strong_receipt(wanted, write)
         except CUT_OFF as error:
-            if not degraded or error.outcome != "not_applied":
+            # A group that is only busy is no reason to weaken an update.
+            if not degraded or error.outcome != "not_applied" or isinstance(error, OverloadTimeout):
                 raise
         if function is not None:
             return await self._update_locally(key, *function, wanted)

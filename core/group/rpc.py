@@ -33,6 +33,12 @@ from quorate.core.errors import (
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.transport import KEEPALIVE
 from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, Unsupported, from_old_host
+from quorate.core.overload_errors import (
+    IS_TIMEOUT,
+    TIMEOUT_REFUSALS,
+    BreakerTimeout,
+    OverloadTimeout,
+)
 from quorate.core.wire.limits import Lane
 
 URGENT = "urgent"
@@ -332,6 +338,8 @@ class PeerRpc:
                 message[UNSUPPORTED] = True
             if isinstance(answer, Overloaded) and answer.retry_after is not None:
                 message[RETRY_AFTER] = float(answer.retry_after)
+            if isinstance(answer, OverloadTimeout | BreakerTimeout):
+                message[IS_TIMEOUT] = [type(answer).__name__, float(answer.retry_after or 0)]
         else:
             message["ok"] = answer
         if peer == self.host_id:
@@ -411,6 +419,10 @@ def _error_of(message: dict[str, Any]) -> QuorateError:
         return Unsupported(text) if UNSUPPORTED in message else UsageError(text)
     if kind == "refused":
         return Refused(text)
-    if kind == "not_applied" and type(retry_after) is float:
-        return Overloaded(text, retry_after=retry_after)
-    return NotCommitted(text) if kind == "not_applied" else OutcomeUnknown(text)
+    match kind, message.get(IS_TIMEOUT):
+        case "not_applied", [str(name), float(wait_s)] if name in TIMEOUT_REFUSALS:
+            return TIMEOUT_REFUSALS[name](text, retry_after=wait_s)
+        case "not_applied", _ if type(retry_after) is float:
+            return Overloaded(text, retry_after=retry_after)
+        case _:
+            return NotCommitted(text) if kind == "not_applied" else OutcomeUnknown(text)

@@ -28,6 +28,7 @@ STATUS: Mapping[type[QuorateError], int] = {
     errors.Compacted: 410,
     errors.Unavailable: 503,
     errors.Overloaded: 503,
+    errors.BreakerOpen: 503,
     errors.StorageFull: 507,
     errors.Timeout: 504,
     errors.OutcomeUnknown: 504,

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
 
-from quorate.core.errors import NotFound
+from quorate.core.errors import NotFound, Overloaded
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import (
     LIST_ITEMS_MAX,
@@ -582,16 +582,20 @@ async def take(call: Call, request: TakeJob) -> Taken:
 
     queue = call.host.queue(request.name)
     roster = call.host.survey.presence.over_http
-    with suppress(TimeoutError), roster.taking(queue.name, 0, wait=request.wait):
-        async with asyncio.timeout(call.timeout):
-            job = await take_for_http(
-                queue, request.ttl, confirm=request.confirm, wait=request.wait
-            )
-        if job is None:
-            return Taken(None)
-        if call.is_connected():
-            return Taken(_shown(job))
-        await hand_back_for_http(queue, job)
+    try:
+        with roster.taking(queue.name, 0, wait=request.wait):
+            async with asyncio.timeout(call.timeout):
+                job = await take_for_http(
+                    queue, request.ttl, confirm=request.confirm, wait=request.wait
+                )
+            if job is None:
+                return Taken(None)
+            if call.is_connected():
+                return Taken(_shown(job))
+            await hand_back_for_http(queue, job)
+    except TimeoutError as error:
+        if isinstance(error, Overloaded):  # the queue may well have jobs
+            raise
     return Taken(None)
 
 

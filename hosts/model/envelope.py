@@ -26,6 +26,12 @@ from typing import Any, Final, cast
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+from quorate.core.overload_errors import (
+    IS_TIMEOUT,
+    TIMEOUT_REFUSALS,
+    BreakerTimeout,
+    OverloadTimeout,
+)
 from quorate.core.value_checks import are_simple, is_simple, writable
 from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.message import Message, Sender
@@ -283,6 +289,8 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
         return {"run": error.run}
     if isinstance(error, errors.CompareFailed):
         return {"present": error.present}
+    if isinstance(error, OverloadTimeout | BreakerTimeout):
+        return {IS_TIMEOUT: True}
     return {}
 
 
@@ -292,7 +300,8 @@ def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
         return errors.OutcomeUnknown("the other host reported an error that cannot be decoded")
     name, text, outcome, more = parts
     details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}
-    error = _own_error(_KNOWN.get(name), text, outcome, details)
+    classes = TIMEOUT_REFUSALS if IS_TIMEOUT in details else _KNOWN
+    error = _own_error(classes.get(name), text, outcome, details)
     if name != "AgentError" and "attributes" not in details:
         return error
     members: list[QuorateError] = []

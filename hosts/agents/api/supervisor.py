@@ -16,11 +16,11 @@ from quorate.consistency.store.levels import PlainLevel
 from quorate.core.errors import (
     QuorateError,
     StartFailed,
-    Timeout,
     Unavailable,
     UnknownClass,
     UsageError,
 )
+from quorate.core.overload_errors import is_plain_timeout
 from quorate.core.retry import Retry, backoff_s, retry_of
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
@@ -233,7 +233,7 @@ class Keeper(Agent):
         if isinstance(error, StartFailed) or not isinstance(error, Unavailable | UnknownClass):
             return False
         record = self._mine(name)
-        hangs = isinstance(error, Timeout) and record is not None and record.status == "starting"
+        hangs = is_plain_timeout(error) and record is not None and record.status == "starting"
         return not (hangs and self._context.group.quorum_reachable)
 
     async def _after_failure(self, name: str, error: QuorateError, last: _Restart) -> _Restart:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.core.errors import BreakerOpen
+from quorate.core.overload_errors import BreakerTimeout
 
 TIMEOUTS_MIN: Final = 5
 """A breaker opens only after this many timeouts in a row."""
@@ -71,7 +72,7 @@ class Breakers:
             failures.probe_at = now + min(PROBE_S, timeout_s)
             return None
         self.refused += 1
-        return BreakerOpen(
+        return BreakerTimeout(
             f"agent {destination[0]!r}, {destination[1]}: the last {failures.count} calls from "
             "this host timed out, so this one was not sent; retry later",
             retry_after=failures.probe_at - now,

@@ -18,6 +18,7 @@ from zlib import crc32
 from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
+from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
@@ -240,8 +241,8 @@ class Body:
             self.undos[name] = call
         try:
             return await self._result(request)
-        except (asyncio.CancelledError, Timeout):
-            if not call.is_internal:
+        except (asyncio.CancelledError, Timeout) as error:
+            if not call.is_internal and not isinstance(error, OverloadTimeout | BreakerTimeout):
                 self.calls.cancel_awaited(name)
             raise
 
