@@ -223,10 +223,12 @@ class HostIdempotentProposer(IdempotentProposer):
     def forget(self, keys: list[bytes]) -> None:
         """Start to delete the records of requests, if the group has the command for that."""
         if keys and self._versions.may_use(commands.FORGET_VERSION):
-            command, size_bytes = commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES
-            sent: Any = self._group.submitter.submit_nowait(command, size_bytes, FORGET_TIMEOUT_S)
-            # Ignore a failure, because the records then expire with their generation.
-            sent.waiter.add_done_callback(methodcaller("exception"))
+            self.submit_deletion(commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES)
+
+    def submit_deletion(self, command: Command, size_bytes: int) -> None:
+        """Start to delete released records. A later failure is ignored, since they also expire."""
+        sent: Any = self._group.submitter.submit_nowait(command, size_bytes, FORGET_TIMEOUT_S)
+        sent.waiter.add_done_callback(methodcaller("exception"))
 
     def is_done(self, scope: str, request_id: str) -> bool:
         """Return whether this host has applied the request."""

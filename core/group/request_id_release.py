@@ -94,9 +94,13 @@ class RequestTracker:
         for request_id in request_ids:
             request = self._requests.pop(request_id, None)
             for forget, record in request.records if request else ():
-                if not self._due:
-                    self._scheduler.call_later(FORGET_DELAY_S, self._forget_due)
-                self._due.setdefault(forget, []).append(record)
+                self.forget_soon(forget, record)
+
+    def forget_soon(self, forget: Forget, record: object) -> None:
+        """Add a record to the next batch that `forget` deletes."""
+        if not self._due:
+            self._scheduler.call_later(FORGET_DELAY_S, self._forget_due)
+        self._due.setdefault(forget, []).append(record)
 
     def _forget_due(self) -> None:
         due, self._due = self._due, {}

@@ -144,6 +144,11 @@ class RemoteTransport:
             lambda left_s: self.link.change(name, left_s, named, *args), **change
         )
 
+    def release(self, names: list[str]) -> None:
+        """Have the host call `RequestTracker.release` soon."""
+        for name in names:
+            self.once.tracker.forget_soon(self._forget, name)
+
     def _forget(self, records: list[bytes | str]) -> None:
         """Release request keys and IDs. Nobody awaits the answer, since an old host refuses."""
         self.link.send(self.link.make("group.forget", FORGET_TIMEOUT_S), (records,))

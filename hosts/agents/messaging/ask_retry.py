@@ -19,12 +19,13 @@ from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
+from quorate.hosts.agents.state.deduplication import release_name
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
-"""The agent remembers a generated request ID for this long after the call's deadline."""
+"""The agent remembers a generated request ID for at most this long after the call's deadline."""
 
 
 ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
@@ -107,6 +108,11 @@ class AskRetry:
             return is_stoppable(self._options, self._options.get(KNOWN))
         return self.sent.is_stoppable
 
+    @property
+    def is_releasable(self) -> bool:
+        """Whether its ID was generated, and no copy of a failed attempt can still arrive."""
+        return "kept_s" in self._options and not self._outcome.may_be_applied
+
     def cancel(self) -> bool:
         """See `AskHandle`."""
         assert self.future is not None
@@ -161,7 +167,10 @@ class AskRetry:
 
 
 class AskRetries:
-    """The retried calls of one host or client. `ask` sends one attempt."""
+    """The retried calls of one host or client.
+
+    `ask` sends one attempt. `release` gets the `release_name` of each ID that is no longer needed.
+    """
 
     def __init__(
         self,
@@ -170,7 +179,9 @@ class AskRetries:
         timeout_s: float,
         ask: Ask,
         interceptor: Interceptor,
+        release: Callable[[list[str]], None],
     ) -> None:
+        self._release = release
         self._loop = loop
         self._rng = rng
         self._timeout_s = timeout_s
@@ -228,6 +239,8 @@ class AskRetries:
             call.end(error)
         else:
             call.end(None, value)
+            if call.is_releasable:
+                self._release([release_name(call.id)])
 
     def stop(self) -> None:
         """Stop retrying, and fail the pending calls. Safe to call twice."""

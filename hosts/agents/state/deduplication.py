@@ -3,6 +3,9 @@
 Invariants: an ID, its result and the turn's writes are one strong commit, so every host and every
 later activation sees all of them or none. Turns do not overlap, so the first call has ended before
 a repeat starts. A turn that raised stores nothing, and a repeat runs it again.
+
+The caller releases a generated ID once it has the result, unless an attempt had an unknown outcome
+and so may still arrive. The release follows the path of the call, and deletes the result.
 """
 
 from __future__ import annotations
@@ -13,13 +16,16 @@ from collections.abc import Callable, Collection
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from quorate.consistency.store.rpc import RELEASE
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NoQuorum, Overloaded, UsageError
+from quorate.core.group.request_id_release import Forget
 from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
+from quorate.hosts.model.generators import STREAM
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -56,10 +62,60 @@ class Deduplicator(Protocol):
         ...
 
 
+def release_name(request_id: str) -> str:
+    """Return the name of an ask in a `RequestTracker`.
+
+    It differs from the ID, which the method may pass on to writes that must keep it.
+    """
+    return f"ask\0{request_id}"
+
+
+def on_release(group: Group, message: Message, forget: Forget, record: object) -> None:
+    """Have `record` forgotten when the caller releases the ask's ID, if that is a generated one."""
+    options = message.options or {}
+    if "kept_s" in options and STREAM not in options:
+        name = release_name(options.get("request_id", ""))
+        group.once.tracker.track(name, is_remote=True)
+        group.once.tracker.add_record(name, forget, record)
+
+
+class ReleaseAt(NamedTuple):
+    """Passes releases on to another host. Equal instances share one message."""
+
+    group: Group
+    peer: str
+
+    def __call__(self, names: list[str]) -> None:
+        self.group.requests.notify(self.peer, RELEASE, names)
+
+
+class _Sizes(dict[str, int]):
+    """The sizes of the results that one activation has stored, by key."""
+
+    total_bytes = 0
+
+    def discard(self, key: str) -> None:
+        self.total_bytes -= self.pop(key, 0)
+
+
+class _DeleteResults(NamedTuple):
+    """Deletes released results. Equal instances share their commands."""
+
+    group: Group
+
+    def __call__(self, results: list[tuple[_Sizes, str]]) -> None:
+        for start in range(0, len(results), PAGE_ROWS):
+            page = results[start : start + PAGE_ROWS]
+            deletes = [commands.delete(key, NAMESPACE) for _, key in page]
+            self.group.once.submit_deletion(commands.txn([], deletes), 64 * len(page))
+            for sizes, key in page:
+                sizes.discard(key)
+
+
 class StoredResults:
     """The stored results of one activation."""
 
-    __slots__ = ("_begin", "_kept", "_kept_bytes", "_progress", "_settling")
+    __slots__ = ("_begin", "_kept", "_progress", "_settling", "_sizes")
 
     def __init__(
         self, progress: Progress, settling: CommitResolver, begin: Callable[[], TurnBuffer]
@@ -68,9 +124,9 @@ class StoredResults:
         self._begin = begin
         self._progress = progress
         self._settling = settling
-        self._kept: list[tuple[int, int]] = []
-        """A heap of (expiry time, size) for the results that this activation stored."""
-        self._kept_bytes = 0
+        self._kept: list[tuple[int, str]] = []
+        """A heap of (expiry time, key) for the results that this activation stored."""
+        self._sizes = _Sizes()
 
     async def find(
         self, id_: str, method: str, names: Collection[str], until: float
@@ -97,13 +153,13 @@ class StoredResults:
                     f"{method!r}: give each request its own ID"
                 )
             return Answer(codec.decode_value(answer))
-        kept, now_ms = self._kept, group.time.now_ms()
-        while kept and kept[0][0] < now_ms:
-            self._kept_bytes -= heapq.heappop(kept)[1]
-        if len(kept) >= REQUESTS_MAX or self._kept_bytes >= REQUESTS_BYTES_MAX:
+        kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
+        while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
+            sizes.discard(heapq.heappop(kept)[1])
+        if len(sizes) >= REQUESTS_MAX or sizes.total_bytes >= REQUESTS_BYTES_MAX:
             raise Overloaded(
-                f"agent {agent!r}, {method}: the agent already stores the results of {len(kept)} "
-                f"requests ({self._kept_bytes} bytes), which is its limit; the call was not "
+                f"agent {agent!r}, {method}: the agent already stores the results of {len(sizes)} "
+                f"requests ({sizes.total_bytes} bytes), which is its limit; the call was not "
                 "started"
             )
         return None
@@ -112,13 +168,16 @@ class StoredResults:
         """See `Deduplicator.keep`. Raises `UsageError` for an answer that cannot be kept."""
         what = f"agent {self._progress.keys.agent!r}, {method}"
         answer = encoded(value, what)
-        end_ms = self._progress.plane.group.time.now_ms() + int(kept_s * 1000)
+        group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
+        end_ms = group.time.now_ms() + int(kept_s * 1000)
         if turn.buffer is None:
             turn.buffer = self._begin()
         buffer: Any = turn.buffer
-        buffer.add_row(NAMESPACE, self._key(id_), codec.dumps([end_ms, method, answer]))
-        heapq.heappush(self._kept, (end_ms, len(answer)))
-        self._kept_bytes += len(answer)
+        buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer]))
+        heapq.heappush(self._kept, (end_ms, key))
+        sizes.total_bytes += len(answer) - sizes.get(key, 0)  # an earlier commit may have failed
+        sizes[key] = len(answer)
+        on_release(group, turn.message, _DeleteResults(group), (sizes, key))
 
     def _key(self, id_: str) -> str:
         return blake2b(f"{self._progress.keys.scope}\0{id_}".encode(), digest_size=20).hexdigest()
