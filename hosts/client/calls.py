@@ -127,7 +127,9 @@ class RemoteCalls:
         link = self._link = transport.link
         self._now = transport.clock.monotonic
         self.runs, self.interceptor = runs, proxy_interceptor
-        self._repeats = AskRetries(link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor)
+        self._repeats = AskRetries(
+            link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
+        )
         self.named = self._repeats.named
         self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""

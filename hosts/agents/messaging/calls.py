@@ -35,6 +35,7 @@ from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, taken_out
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
+from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.turn import current_turn
@@ -102,8 +103,9 @@ class Calls:
         )
         self._pending, self._holds = self.finder.pending, self.finder.holds
         self._routes = self.finder.routes
+        self._group, release = context.group, context.group.once.tracker.release
         self._repeats = AskRetries(
-            context.loop, context.group.rng, self._timeout_s, self.ask, interceptor
+            context.loop, context.group.rng, self._timeout_s, self.ask, interceptor, release
         )
         self.named = self._repeats.named
         giving_up = self.giving_up = CallCanceller(
@@ -310,6 +312,9 @@ class Calls:
             return
         self.forget(message)
         message.degraded = degraded
+        if message.options and (request_id := message.options.get("request_id")):
+            forward = ReleaseAt(self._group, message.peer)
+            on_release(self._group, message, forward, release_name(request_id))
         try:
             value = wire.codec.decode_value(body)
         except QuorateError as error:
