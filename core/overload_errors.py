@@ -24,6 +24,10 @@ OverloadTimeout, BreakerTimeout = Overloaded, BreakerOpen
 TIMEOUT_REFUSALS: Final = {kind.__name__: kind for kind in (OverloadTimeout, BreakerTimeout)}
 IS_TIMEOUT: Final = "is_timeout"
 """The field that marks an encoded error as one of these. Earlier releases ignore it."""
+RAISED_IN: Final = "_quorate_raised_in"
+"""An attribute of an error: the last agent whose turn it ended. Earlier releases do not set it."""
+NOT_STARTED: Final = "_quorate_not_started"
+"""An attribute of a refusal that ends a turn before its method has started."""
 
 
 def is_plain_timeout(error: BaseException) -> bool:

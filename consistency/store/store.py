@@ -33,6 +33,7 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
+from quorate.core.background_calls import background, resend, resent
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
@@ -127,6 +128,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        if background.get():
+            return await resend(self.put, key, value, **options)
         check_key(key)
         data = codec.encode_value(value)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
@@ -135,6 +138,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 return await started
         return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
 
+    @resent
     async def update(
         self,
         key: str,
@@ -173,6 +177,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         wanted = wanted._replace(from_newest=starts_from_newest(start_from))
         return await self._writes.update(key, fn, default, wanted)
 
+    @resent
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
         """Delete a plain value, or reset a CRDT. Deleting a missing key is not an error.
 
@@ -193,6 +198,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             return await self._writes.put(key, None, self._wanted(key, options))
         return await self.operate(key, state.kind, "reset", [], **options)
 
+    @resent
     async def cas(
         self,
         key: str,
@@ -293,6 +299,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 have been applied.
             UsageError: The type, the operation or an argument is invalid.
         """
+        if background.get():
+            return await resend(self.operate, key, kind, op, args, **options)
         check_key(key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._crdt_level

@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, Final, Protocol, TypedDict, TypeVar
 
 from quorate.core import codec
+from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
     NotCommitted,
@@ -162,6 +163,11 @@ class IdempotentProposer:
         """
         seconds = self._transport.seconds(timeout)
         name = self.name(request_id, retry)
+        if background.get():
+            with self.tracker.using(name):
+                return await resend(
+                    self.again, attempt, timeout=timeout, request_id=name, retry=retry
+                )
         if name is None:
             return await attempt(seconds)
         again = retry_of(retry) or Retry(1)

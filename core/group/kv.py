@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Literal, overload
 
 from quorate.core import codec, typed
+from quorate.core.background_calls import background, resend, resent
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values
 from quorate.core.group import txn as dsl
@@ -148,6 +149,9 @@ class KV:
             index, term, answer = await self._group.propose(
                 commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
+        elif background.get():
+            options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
+            return await resend(self.put, key, value, ttl=ttl, lease=lease, **options)
         else:
             index, term, answer = await self._write(
                 key,
@@ -292,6 +296,7 @@ class KV:
             if not answer[2]:
                 return Deleted(term, index, answer[0], deleted)
 
+    @resent
     async def cas(
         self,
         key: str,
@@ -387,6 +392,7 @@ class KV:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Receipt: ...
+    @resent
     async def update(
         self,
         key: str,
@@ -429,6 +435,7 @@ class KV:
         )
         return Receipt(*done[:3])
 
+    @resent
     async def increment(
         self,
         key: str,
@@ -488,6 +495,7 @@ class KV:
         check_text(key)
         return Numbers(self._group, lambda by, s: self.increment(key, by, timeout=s), block)
 
+    @resent
     async def txn(
         self,
         *parts: dsl.If | dsl.Then | dsl.Else,

@@ -9,6 +9,7 @@ import builtins
 from functools import partial
 from typing import Any, Unpack, cast
 
+from quorate.core.background_calls import resent
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
@@ -72,6 +73,7 @@ class RemoteAgents(Agents):
         starts = None if start is None else StartOptions(kind, start, self._owners)
         return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
 
+    @resent
     async def start(
         self,
         cls: Any,

@@ -11,6 +11,7 @@ from typing import Any, cast
 
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import tracing, typed
+from quorate.core.background_calls import resent
 from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
@@ -49,6 +50,7 @@ class RemoteTopic(Topic[Any]):
         self._declared_in = group_changes
         return answer
 
+    @resent
     async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
         message = (subject, rows.encode_value(self.name, value, self._kind), tracing.capture())
         session, timeout_s = update.pop("session", None), update.pop("timeout", None)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
+from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import UsageError
@@ -93,6 +94,8 @@ class RemoteTransport:
     async def propose(
         self, command: commands.Command, size_bytes: int, timeout: float | None
     ) -> Applied:
+        if background.get():
+            return await resend(self.propose, command, size_bytes, timeout=timeout)
         commands.validate(command)
         return await self.link.change("group.propose", self.seconds(timeout), command)
 

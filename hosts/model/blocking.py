@@ -15,6 +15,8 @@ from threading import get_ident
 from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 
 from quorate.core.errors import UsageError
+from quorate.core.overload_errors import NOT_STARTED, OverloadTimeout
+from quorate.hosts.model.turn import current_turn
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -70,11 +72,24 @@ def blocking(
 
         @functools.wraps(method)
         async def run(*args: P.args, **kwargs: P.kwargs) -> R:
-            body = functools.partial(method, *args, **kwargs)
+            has_started = False
+
+            def body() -> R:
+                nonlocal has_started
+                has_started = True
+                return method(*args, **kwargs)
+
             activation: Any = getattr(args[0], "_activation", None) if args else None
             if activation is None:  # a unit test without a host
                 return await asyncio.to_thread(body)
-            return await activation.host.pools.run(options, body, activation)
+            try:
+                return await activation.host.pools.run(options, body, activation)
+            except OverloadTimeout as refusal:
+                turn = current_turn.get()
+                called = turn and activation.cls.methods.get(turn.message.method)
+                if not has_started and called and called.function is run:  # not as a helper
+                    vars(refusal)[NOT_STARTED] = True
+                raise
 
         setattr(run, BLOCKING, options)
         return run

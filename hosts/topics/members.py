@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from quorate.core import tracing
+from quorate.core.background_calls import begin_background, restore_context
 from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
@@ -144,7 +145,9 @@ class Member:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
+                    token = begin_background(self._transport.rng, self.timeout_s)
                     self._handler = start_task(asyncio.get_running_loop(), _call(handle, row))
+                    restore_context(token)
                     failure = await self._handler
         except (Exception, asyncio.CancelledError) as error:
             if task is not None and task.cancelling():

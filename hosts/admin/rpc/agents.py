@@ -20,7 +20,7 @@ from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter
-from quorate.hosts.agents.messaging.options import CHECKS
+from quorate.hosts.agents.messaging.options import CHECKS, PATIENT
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
@@ -105,7 +105,8 @@ def opened(
 
 async def ask(call: Call, message: Message) -> tuple[Any, bool]:
     name, method, args, kwargs, options = opened(call, message)
-    options.pop(STREAM, None)
+    if options.pop(STREAM, None) is not None:  # see `RemoteCalls._send`
+        options[PATIENT] = True
     if "timeout" in options:
         options["timeout"] = call.left_s
     sent = call.host.runtime.agents.parts.calls.ask(name, method, args, kwargs, options)

@@ -20,6 +20,7 @@ from typing import (
     overload,
 )
 
+from quorate.core.background_calls import resent
 from quorate.core.errors import (
     AgentNotFound,
     ClusterAtCapacity,
@@ -269,6 +270,7 @@ class Agents(PublicApi):
 
     # --- starting ---------------------------------------------------------------------------------
 
+    @resent
     async def start(
         self,
         cls: type[A] | A | str,

@@ -19,8 +19,8 @@ from typing import Any, Final, Generic, Self, TypeVar, Unpack, cast
 from weakref import WeakValueDictionary
 
 from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
+from quorate.core.overload_errors import RAISED_IN
 from quorate.core.tasks import cancel_and_wait
-from quorate.hosts.agents.activation.failed_turns import RAISED_IN
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Start
 from quorate.hosts.agents.api.start_plans import START_S, Blueprint, KindOf, ProxyOf

@@ -13,11 +13,12 @@ from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from quorate.core.background_calls import background, resend
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.cancellation import renewed
-from quorate.hosts.agents.messaging.options import KEPT_HERE
+from quorate.hosts.agents.messaging.options import KEPT_HERE, PATIENT
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
 from quorate.hosts.agents.state.deduplication import release_name
 
@@ -35,6 +36,11 @@ ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 def is_repeated(options: dict[str, Any]) -> bool:
     """Return whether an ask with these options is retried."""
     return "retry" in options or options.get("delivery", "at_most_once") != "at_most_once"
+
+
+def with_timeout(options: Named | None, timeout: float | None) -> Named:
+    """Return the options for one attempt of a background ask."""
+    return {**(options or {}), **({PATIENT: True} if timeout is None else {"timeout": timeout})}
 
 
 class AskHandle(Protocol):
@@ -93,7 +99,7 @@ class AskRetry:
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.is_backing_off = False
-        self._outcome = OutcomeTracker()
+        self.outcome = OutcomeTracker()
         """For a cancellation between attempts, which `Retry.request` cannot report."""
 
     @property
@@ -111,7 +117,7 @@ class AskRetry:
     @property
     def is_releasable(self) -> bool:
         """Whether its ID was generated, and no copy of a failed attempt can still arrive."""
-        return "kept_s" in self._options and not self._outcome.may_be_applied
+        return "kept_s" in self._options and not self.outcome.may_be_applied
 
     def cancel(self) -> bool:
         """See `AskHandle`."""
@@ -140,7 +146,7 @@ class AskRetry:
 
     def on_failed(self, error: Unavailable) -> None:
         """Record an attempt that may be followed by another."""
-        self._outcome.record(error)
+        self.outcome.record(error)
         self.is_backing_off = True
         if self.stopping:
             self._end_cancelled()
@@ -148,7 +154,7 @@ class AskRetry:
     def _end_cancelled(self) -> None:
         self._try_no_more()
         text = f"agent {self.target!r}, {self.method}: it was cancelled"
-        is_unknown = self._outcome.may_be_applied
+        is_unknown = self.outcome.may_be_applied
         self.end(OutcomeUnknown(text, request_id=self.id) if is_unknown else Cancelled(text))
 
     def _try_no_more(self) -> None:
@@ -189,20 +195,26 @@ class AskRetries:
         self._calls: set[AskRetry] = set()
 
     def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> AskRetry:
-        """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
-        timeout_s: float = options.get("timeout") or self._timeout_s
-        sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))
+        """Send an ask that `is_repeated`, or of background work. Raises `UsageError`, `Stopped`."""
+        retry = (options.get("retry") or ALWAYS) if is_repeated(options) else None
+        sent = self._interceptor.ask_options(target, method, args, kwargs, options)
+        sent = self.named(sent) if retry else sent
+        if background.get():
+            sent = with_timeout(sent, options.get("timeout"))
         call = AskRetry(target, method, sent, self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
 
-        async def attempt(left_s: float) -> Any:
+        async def attempt(left_s: float | None) -> Any:
             nonlocal first
             present, first, call.is_backing_off = first, None, False
             try:
                 if present is None:
-                    present = self._ask(target, method, args, kwargs, {**sent, "timeout": left_s})
+                    # A repeat of what may have run must not outlast the stored result.
+                    is_patient = PATIENT in sent and not call.outcome.may_be_applied
+                    again = sent if is_patient else {**sent, "timeout": left_s}
+                    present = self._ask(target, method, args, kwargs, again)
                     call.sent = present
                 assert present.future is not None
                 return await present.future
@@ -210,7 +222,13 @@ class AskRetries:
                 call.on_failed(error)
                 raise
 
-        work = self._repeat(call, options.get("retry") or ALWAYS, attempt, timeout_s)
+        def attempts(timeout: float | None) -> Awaitable[Any]:
+            if retry is None:
+                return attempt(timeout)
+            timeout_s, chance = timeout or self._timeout_s, self._rng.random
+            return retry.request(attempt, request_id=call.id, timeout_s=timeout_s, chance=chance)
+
+        work = self._repeat(call, attempts, options.get("timeout"))
         call.task = start_task(self._loop, work, name=f"{method} of {target}")
         self._calls.add(call)
         call.task.add_done_callback(lambda _: self._calls.discard(call))
@@ -225,16 +243,10 @@ class AskRetries:
         return sent
 
     async def _repeat(
-        self,
-        call: AskRetry,
-        retry: Retry,
-        attempt: Callable[[float], Awaitable[Any]],
-        timeout_s: float,
+        self, call: AskRetry, attempts: Callable[..., Awaitable[Any]], timeout: float | None
     ) -> None:
         try:
-            value = await retry.request(
-                attempt, request_id=call.id, timeout_s=timeout_s, chance=self._rng.random
-            )
+            value = await resend(attempts, timeout=timeout)
         except Exception as error:
             call.end(error)
         else:

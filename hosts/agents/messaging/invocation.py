@@ -7,8 +7,10 @@ import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any
 
+from quorate.core.background_calls import background, resend
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.retry import OutcomeTracker
+from quorate.hosts.agents.messaging.ask_retry import is_repeated, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.model.generators import STREAM
@@ -64,8 +66,18 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
                 self._started = started.with_traceback(None)
         return (yield from self._to[0].runs.answer_of(self._started, self._to[3]).__await__())
 
-    async def _ask(self, args: Args) -> Any:
-        calls, name, method, options = self._to
+    def _ask(self, args: Args) -> Awaitable[Any]:
+        options = self._to[3]
+        if not background.get() or (options and is_repeated(options)):  # `AskRetries` resends those
+            return self._ask_once(args, options)
+
+        def attempt(timeout: float | None) -> Awaitable[Any]:
+            return self._ask_once(args, with_timeout(options, timeout))
+
+        return resend(attempt, timeout=(options or {}).get("timeout"))
+
+    async def _ask_once(self, args: Args, options: Named | None) -> Any:
+        calls, name, method, _ = self._to
         message = calls.ask(name, method, args, self._kwargs, options)
         assert message.future is not None
         try:

@@ -16,6 +16,7 @@ from quorate.core.histogram import Histogram
 from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
+from quorate.hosts.agents.messaging.options import PATIENT
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.messaging.send_order import Route
 from quorate.hosts.model.classes import Method
@@ -101,7 +102,14 @@ class OutgoingMessage(Message):
 
     def on_deadline(self, now: float) -> None:
         self.bucket = None
-        self.caller.on_late(self)
+        options, deadline = self.options or {}, self.deadline
+        if options.get(PATIENT) and not self.stopping and self.asked_at is not None:
+            # The turn may only just have started, or its refusal may be on its way.
+            self.options = {**options, PATIENT: False}
+            self.caller.put_off(self, deadline - self.asked_at)
+            self.deadline = deadline
+        else:
+            self.caller.on_late(self)
 
     def allow(self, timeout_s: float) -> None:
         """Extend the deadline to the timeout that the method declares."""

@@ -7,6 +7,7 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
 from quorate.consistency.store.levels import PlainLevel
+from quorate.core.background_calls import background
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
@@ -135,6 +136,10 @@ class Asks(_Names):
         def send(*args: Any, **kwargs: Any) -> Pending:
             if interceptor.is_in_run() and self._is_durable(method):
                 interceptor.check_unrecorded(name, method, options, "proxy.ask")
+            if background.get():
+                return Pending(
+                    self._calls.ask_repeatedly(name, method, args, kwargs, options or {})
+                )
             return Pending(ask(name, method, args, kwargs, options))
 
         return send
@@ -159,6 +164,8 @@ class AgentProxy(_Names):
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
+            if background.get():
+                return await Invocation(to, args, kwargs)
             message = ask(name, method, args, kwargs, options)
             future = message.future
             assert future is not None

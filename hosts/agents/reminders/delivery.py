@@ -14,6 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.background_calls import begin_background, restore_context
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, TooManyCrashes
 from quorate.core.group.task_set import TaskSet
@@ -300,7 +301,11 @@ class Deliveries:
             except TooManyCrashes as error:
                 self.give_up(delivery, describe_error(error))
         attempt.turn = current_turn.get()
-        await self._run(delivery, agent)
+        token = begin_background(self._group.rng, agent.turn_timeout_s)
+        try:
+            await self._run(delivery, agent)
+        finally:
+            restore_context(token)
 
     def _on_done(self, delivery: Delivery, attempt: _Attempt, error: BaseException | None) -> None:
         self._queue.ended(delivery.name)

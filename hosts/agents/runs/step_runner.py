@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core import tracing
+from quorate.core.background_calls import begin_background, restore_context
 from quorate.core.errors import Cancelled, Fenced, QuorateError, Timeout, Unavailable
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure
@@ -289,7 +290,7 @@ class StepRunner:
 
     async def _call(self, job: RunningStep, stop: Callable[[], object] | None) -> bytes:
         """Make one attempt and return its encoded result. A turn is interrupted by its message."""
-        name, (fn, args, _, timeout_s, undo, _, _) = job.name, job.call
+        name, (fn, args, retry, timeout_s, undo, _, _) = job.name, job.call
         if not self._activation.holds:
             await _stoppable(job, stop, self._wait_for_ownership())
         job.attempt_ms = self._journal.now_ms()
@@ -300,6 +301,8 @@ class StepRunner:
             current_step.set((self.children, job, voice, current_turn.get())),
             step_owner.set(None if job.call.is_internal else self._activation),
         )
+        turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None
+        token = begin_background(self._context.group.rng, (timeout_s or turn_s) if retry else None)
         on_loop = stop is None or needs_loop(fn, args)
         job.in_thread, job.stop = undo is not None and not on_loop, stop or job.stop
         try:
@@ -311,6 +314,7 @@ class StepRunner:
                 job.has_returned = stop is not None
             finally:
                 job.stop = None
+                restore_context(token)
             if job.scope is not None and stop is not None:
                 await self.children.wait_sent()  # nothing repeats them once the result is recorded
             if voice.spoke:

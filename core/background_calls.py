@@ -1,0 +1,97 @@
+"""Slows background work down under overload: its refused calls wait, and are sent again.
+
+Steps, bodies, jobs and handlers mark their context. Only the outermost call of an operation resends
+it, because only that call knows whether the user has set a timeout.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from contextvars import ContextVar, Token
+from functools import wraps
+from itertools import count
+from random import Random
+from typing import Any, Final, NamedTuple, TypeVar, cast
+
+from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
+from quorate.core.retry import DELAY_MAX_S, backoff_s
+
+R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
+BACKOFF_FIRST_S: Final = 0.1
+
+
+class BackgroundWork(NamedTuple):
+    """The source of jitter, and the event loop's time after which no call is sent again."""
+
+    rng: Random
+    until: float
+
+
+background: Final = ContextVar[BackgroundWork | None]("quorate_background", default=None)
+
+
+def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
+    """Mark the current context as background work, and return the token for `restore_context`.
+
+    Args:
+        rng: The source of jitter.
+        limit_s: The time limit of an attempt that can be retried. Its calls wait for only half of
+            it, because exceeding the limit would use up the attempt, and a refusal does not.
+    """
+    until = asyncio.get_running_loop().time() + limit_s / 2 if limit_s else math.inf
+    return background.set(BackgroundWork(rng, until))
+
+
+def restore_context(token: Token[Any]) -> None:
+    """Undo a change of `background`."""
+    with suppress(ValueError):  # the coroutine is being closed from another context
+        background.reset(token)
+
+
+async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
+    """Await a call. In background work, repeat it while it is refused for overload.
+
+    The option `timeout` limits all attempts together. Without it, each has the default timeout, so
+    any failure other than overload still ends the call.
+    """
+    if (work := background.get()) is None:
+        return await call(*args, **options)
+    now, timeout = asyncio.get_running_loop().time, options.get("timeout")
+    began, refusals, token = now(), count(1), background.set(None)
+    try:
+        while True:
+            try:
+                return await call(*args, **options)
+            except OverloadTimeout as refusal:
+                backoff = backoff_s(next(refusals), BACKOFF_FIRST_S, DELAY_MAX_S, work.rng.random())
+                wait_s = (refusal.retry_after or 0.0) + backoff
+                deadline = math.inf if timeout is None else began + timeout
+                if _may_have_effects(refusal) or now() + wait_s >= min(deadline, work.until):
+                    raise
+                await asyncio.sleep(wait_s)
+                if timeout is not None:
+                    options["timeout"] = deadline - now()
+                    if options["timeout"] <= 0:  # the event loop was busy
+                        raise
+    finally:
+        restore_context(token)
+
+
+def _may_have_effects(refusal: OverloadTimeout) -> bool:
+    return refusal.outcome != "not_applied" or RAISED_IN in vars(refusal)
+
+
+def resent(method: F) -> F:
+    """Apply `resend` to a method. The hottest methods call it themselves, to save this frame."""
+
+    @wraps(method)
+    async def call(*args: Any, **options: Any) -> Any:
+        if background.get() is None:
+            return await method(*args, **options)
+        return await resend(method, *args, **options)
+
+    return cast(F, call)
