@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging.guaranteed_tells import (
     UNDELIVERED_MAX_S,
     RedeliveryLoop,
 )
-from quorate.hosts.agents.messaging.options import KEPT_HERE
+from quorate.hosts.agents.messaging.options import KEPT_HERE, PATIENT
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
     Args,
@@ -130,7 +130,7 @@ class RemoteCalls:
         self._repeats = AskRetries(
             link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
         )
-        self.named = self._repeats.named
+        self.named, self.ask_repeatedly = self._repeats.named, self._repeats.ask
         self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(
@@ -178,6 +178,8 @@ class RemoteCalls:
             {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
         )
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
+        if travel.pop(PATIENT, False):
+            travel[STREAM] = 0  # earlier releases refuse new options, but ignore this one in an ask
         if known.timeout_s:
             travel["method_s"] = known.timeout_s
         message = target, method, encode_call(args, kwargs, method), travel

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorate.core import retry_policy, tracing, typed
+from quorate.core.background_calls import begin_background
 from quorate.core.errors import JobLost, QuorateError, Timeout, UsageError
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.jobs.job_rows import Verb
@@ -311,6 +312,7 @@ class Worker:
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
+        begin_background(self._home.transport.rng, timeout_s)
         try:
             is_traced = job.carried or tracing.in_use()
             with tracing.resumed(job.carried, f"job {self._home.name}") if is_traced else _UNTRACED:

@@ -12,6 +12,7 @@ from quorate.core.errors import (
     UnknownClass,
     UsageError,
 )
+from quorate.core.overload_errors import NOT_STARTED, RAISED_IN
 from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.turn import Turn
 
@@ -21,8 +22,6 @@ RESENT: Final = "resent"
 """An option that identifies a guaranteed tell whose earlier attempt may have crashed a host."""
 _COUNTS: Final = "_quorate_counts"
 """An attribute of an error. It travels with the error, like any plain attribute."""
-RAISED_IN: Final = "_quorate_raised_in"
-"""An attribute of an error: the last agent whose turn it ended. Earlier releases do not set it."""
 
 
 def counts(turn: Turn, error: BaseException) -> bool:
@@ -47,7 +46,7 @@ def label_error(turn: Turn, error: object) -> object:
     Returns:
         The same error.
     """
-    if isinstance(error, Unavailable | AgentNotFound):
+    if isinstance(error, Unavailable | AgentNotFound) and not vars(error).pop(NOT_STARTED, False):
         vars(error)[RAISED_IN] = turn.activation.name  # it could pass for a refusal of this call
     options = turn.message.options
     if options and GUARANTEED in options and isinstance(error, BaseException):
