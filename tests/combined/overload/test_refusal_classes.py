@@ -1,0 +1,75 @@
+"""A refusal that replaces a timeout stays both kinds of error on every transport."""
+
+import asyncio
+import pickle
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import run
+from quorate.consistency.store.writes import Writes
+from quorate.core import codec
+from quorate.core.overload_errors import IS_TIMEOUT, BreakerTimeout, OverloadTimeout
+from quorate.hosts.admin.problems import problem
+from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.model.envelope import error_of, error_parts
+from tests.combined.overload.load import Worker, cluster_of
+
+PLAIN = {OverloadTimeout: quorate.Overloaded, BreakerTimeout: quorate.BreakerOpen}
+CODECS = {
+    "envelope or step row": lambda error: error_of(codec.loads(codec.dumps(error_parts(error)))),
+    "client": lambda error: unpack(pack(error, "")),
+    "pickle": lambda error: pickle.loads(pickle.dumps(error)),
+}
+
+
+@pytest.mark.parametrize("kind", [*PLAIN, *PLAIN.values()])
+@pytest.mark.parametrize("transport", CODECS)
+def test_the_class_and_the_wait_are_kept(kind, transport):
+    error = CODECS[transport](kind("busy", retry_after=0.7))
+    assert (type(error), str(error), error.retry_after) == (kind, "busy", 0.7)
+    assert error.outcome == "not_applied"
+
+
+@pytest.mark.parametrize("kind", PLAIN)
+def test_http_and_earlier_releases_see_the_plain_refusal(kind):
+    error, plain = kind("busy", retry_after=0.7), PLAIN[kind]("busy", retry_after=0.7)
+    parts = error_parts(error)
+    del parts[3][IS_TIMEOUT]
+    assert parts == error_parts(plain) and problem(error) == problem(plain)
+
+
+@pytest.mark.runner(run=run)
+async def test_requests_between_hosts_keep_the_class(monkeypatch):
+    async def refuse(*_):
+        raise OverloadTimeout("busy", retry_after=0.7)
+
+    async with cluster_of(2) as cluster:
+        near, far = cluster.hosts.values()
+        kinds = [*PLAIN, quorate.Overloaded]
+        far.group.requests.handle(
+            "test", lambda _, args, reply: reply(kinds[args[0]]("busy", retry_after=0.7))
+        )
+        for index, kind in enumerate(kinds):
+            with pytest.raises(kind) as caught:
+                await near.group.requests.ask(far.id, "test", [index], 1)
+            assert (caught.type, caught.value.retry_after) == (kind, 0.7)
+        for host in (near, far):
+            await host.store("carts", replicas=1).put("key", 1)
+        await asyncio.sleep(3)  # tidy-ok: virtual time
+        monkeypatch.setattr(Writes, "for_another", refuse)
+        with pytest.raises(OverloadTimeout) as caught:
+            for host in (near, far):  # one of them forwards
+                await host.store("carts", replicas=1).put("key", 2)
+        assert caught.value.retry_after == 0.7
+
+
+@pytest.mark.runner(run=run)
+async def test_an_agents_open_breaker_raises_a_timeout():
+    async with cluster_of(1) as cluster:
+        agent, kinds = await cluster.hosts["a"].agents.start(Worker, "worker"), set()
+        for _ in range(20):
+            with pytest.raises(TimeoutError) as caught:
+                await agent.options(timeout=0.25).work(20)
+            kinds.add(caught.type)
+        assert BreakerTimeout in kinds
