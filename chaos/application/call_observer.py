@@ -46,7 +46,10 @@ WRITES = ("put", "delete", "update", "operate")
 OPTIONS = ("timeout", "consistency", "delivery", "priority", "request_id", "retry", "on_cancel")
 BLOCKS = {"__aenter__": "enter", "__aexit__": "exit"}
 _HOST_ID_PATHS = ("_group.host_id", "_plane.host_id", "_transport.host_id", "_host_id")
-_PROXY_MODULES = tuple(f"quorate.hosts.agents.messaging.{one}" for one in ("proxy", "invocation"))
+_PROXY_MODULES = (
+    *(f"quorate.hosts.agents.messaging.{name}" for name in ("proxy", "invocation")),
+    "quorate.core.background_calls",
+)
 
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = TEXT_CHARS_MAX
@@ -205,7 +208,7 @@ def _messages(listener: Listener) -> list[Change]:
         if is_ours(frame):
             return None
         agent, method, args, kwargs, options = message[:5]
-        options = {name: options[name] for name in OPTIONS if name in (options or ())}
+        options = {name: options[name] for name in OPTIONS if options and options.get(name)}
         how = f".options({_arguments((), options)})" if options else ""
         how += "" if role == "ask" else ".tell"
         text = f"{agent}{how}.{method}({_arguments(args, kwargs)})"

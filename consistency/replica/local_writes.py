@@ -41,6 +41,7 @@ from quorate.core.errors import (
     UsageError,
     WrongType,
 )
+from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.tuples import maker
 
 UPDATE_OVERHEAD_BYTES = 64
@@ -154,7 +155,7 @@ class Writer:
         return self.unsynced_bytes > self.config.unsynced_bytes_max // 2 and not self.log.full
 
     def _disk_is_behind(self) -> Overloaded:
-        return Overloaded(
+        return OverloadTimeout(
             f"{self.unsynced_bytes} bytes are waiting for this host's disk; slow down",
             retry_after=FULL_RETRY_AFTER_S,
         )

@@ -130,7 +130,7 @@ class RemoteCalls:
         self._repeats = AskRetries(
             link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
         )
-        self.named, self.ask_repeatedly = self._repeats.named, self._repeats.ask
+        self.named = self._repeats.named
         self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(

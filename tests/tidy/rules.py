@@ -40,6 +40,7 @@ RANKS = {
     "core/value_checks": 0,
     "core/tuples": 0,
     "core/histogram": 0,
+    "core/overload_errors": 0.25,
     "core/admission": 0.5,
     "core/link_admission": 0.6,
     "core/pagination": 0,
@@ -48,6 +49,7 @@ RANKS = {
     "core/error_logging": 0.5,
     "core/retry": 0.5,  # the links use its backoff
     "core/retry_policy": 1,
+    "core/background_calls": 1,
     "core/sorted_names": 0,
     "core/typed": 0,
     "core/machine": 1,
@@ -160,6 +162,7 @@ SHELLS: dict[str, str] = {
     "core/group/command_versions.py": "waits for the switch that an operator has asked for",
     "core/forks.py": "descriptors, and the epoll of the loop",
     "core/codec.py": "names uuid.UUID among the values it carries",
+    "core/background_calls.py": "waits before it sends a refused call again",
     "core/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
     "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
     "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",

@@ -34,8 +34,12 @@ ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 
 
 def is_repeated(options: dict[str, Any]) -> bool:
-    """Return whether an ask with these options is retried."""
+    """Return whether an ask with these options is retried. `retry=None` only resends refusals."""
     return "retry" in options or options.get("delivery", "at_most_once") != "at_most_once"
+
+
+def _sent_options(options: Named) -> Named:
+    return {name: value for name, value in options.items() if name not in KEPT_HERE}
 
 
 def with_timeout(options: Named | None, timeout: float | None) -> Named:
@@ -195,10 +199,11 @@ class AskRetries:
         self._calls: set[AskRetry] = set()
 
     def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> AskRetry:
-        """Send an ask that `is_repeated`, or of background work. Raises `UsageError`, `Stopped`."""
-        retry = (options.get("retry") or ALWAYS) if is_repeated(options) else None
+        """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
+        is_guaranteed = options.get("delivery", "at_most_once") != "at_most_once"
+        retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         sent = self._interceptor.ask_options(target, method, args, kwargs, options)
-        sent = self.named(sent) if retry else sent
+        sent = self.named(sent) if retry else _sent_options(sent)
         if background.get():
             sent = with_timeout(sent, options.get("timeout"))
         call = AskRetry(target, method, sent, self._loop.create_future())
@@ -236,7 +241,7 @@ class AskRetries:
 
     def named(self, options: dict[str, Any]) -> dict[str, Any]:
         """Return the options to send with each attempt, adding a request ID if one is needed."""
-        sent = {name: value for name, value in options.items() if name not in KEPT_HERE}
+        sent = _sent_options(options)
         if "request_id" not in sent and options.get("delivery") != "at_least_once":
             sent["request_id"] = f"{self._rng.getrandbits(120):030x}"
             sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S

@@ -107,7 +107,7 @@ class Calls:
         self._repeats = AskRetries(
             context.loop, context.group.rng, self._timeout_s, self.ask, interceptor, release
         )
-        self.named, self.ask_repeatedly = self._repeats.named, self._repeats.ask
+        self.named = self._repeats.named
         giving_up = self.giving_up = CallCanceller(
             context, self._live, self._pending, outbox, directory
         )

@@ -136,11 +136,9 @@ class Asks(_Names):
         def send(*args: Any, **kwargs: Any) -> Pending:
             if interceptor.is_in_run() and self._is_durable(method):
                 interceptor.check_unrecorded(name, method, options, "proxy.ask")
-            if background.get():
-                return Pending(
-                    self._calls.ask_repeatedly(name, method, args, kwargs, options or {})
-                )
-            return Pending(ask(name, method, args, kwargs, options))
+            # Nobody may await this call, so `AskRetries` must resend it.
+            sent = {"retry": None, **(options or {})} if background.get() else options
+            return Pending(ask(name, method, args, kwargs, sent))
 
         return send
 

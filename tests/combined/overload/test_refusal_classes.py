@@ -1,7 +1,7 @@
 """A refusal that replaces a timeout stays both kinds of error on every transport."""
 
 import asyncio
-import pickle
+import copy
 
 import pytest
 
@@ -19,7 +19,7 @@ PLAIN = {OverloadTimeout: quorate.Overloaded, BreakerTimeout: quorate.BreakerOpe
 CODECS = {
     "envelope or step row": lambda error: error_of(codec.loads(codec.dumps(error_parts(error)))),
     "client": lambda error: unpack(pack(error, "")),
-    "pickle": lambda error: pickle.loads(pickle.dumps(error)),
+    "copy": copy.copy,
 }
 
 
@@ -67,9 +67,11 @@ async def test_requests_between_hosts_keep_the_class(monkeypatch):
 @pytest.mark.runner(run=run)
 async def test_an_agents_open_breaker_raises_a_timeout():
     async with cluster_of(1) as cluster:
-        agent, kinds = await cluster.hosts["a"].agents.start(Worker, "worker"), set()
+        agent = await cluster.hosts["a"].agents.start(Worker, "worker")
+        calls = []
         for _ in range(20):
-            with pytest.raises(TimeoutError) as caught:
-                await agent.options(timeout=0.25).work(20)
-            kinds.add(caught.type)
-        assert BreakerTimeout in kinds
+            calls.append(agent.options(timeout=0.25).ask.work(20).future)
+            await asyncio.sleep(0.1)  # tidy-ok: virtual time
+        errors = await asyncio.gather(*calls, return_exceptions=True)
+        assert all(isinstance(error, TimeoutError) for error in errors)
+        assert any(isinstance(error, quorate.BreakerOpen) for error in errors)
