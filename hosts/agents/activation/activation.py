@@ -486,7 +486,7 @@ class Activation:
         text = f"agent {self.name!r}, {message.method}: the call was not started by its deadline"
         if message.kind == "tell":
             self.host.on_dead(self.name, message, text)
-        message.fail(Timeout(text))
+        message.fail(self.refusal_of(message) or Timeout(text))
         return True
 
     async def _come_up(self, guard: Guard | None) -> None:

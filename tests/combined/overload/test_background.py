@@ -209,6 +209,14 @@ async def test_a_fan_out_finishes_although_calls_start_near_their_deadline(hosts
         assert len(await target.tags()) == len(calls)
 
 
+@pytest.mark.parametrize("hosts", [1, 2])
+async def test_a_call_behind_one_long_turn_is_sent_again(hosts):
+    async with host_and_target(hosts) as (_, target):
+        target.tell.work(OVERLOAD_S)
+        await asyncio.sleep(1)  # tidy-ok: virtual time
+        assert (await in_background(outcome(target.quick)))[0] == "ok"
+
+
 def test_injected_bug_no_room_to_finish(monkeypatch):
     monkeypatch.setattr(outgoing_message, "PATIENT", "unused")
     with pytest.raises(AssertionError):
