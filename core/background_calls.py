@@ -16,6 +16,7 @@ from itertools import count
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
+from quorate.core.errors import Overloaded
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, backoff_s
 
@@ -81,7 +82,7 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
         restore_context(token)
 
 
-def _may_have_effects(refusal: OverloadTimeout) -> bool:
+def _may_have_effects(refusal: Overloaded) -> bool:
     return refusal.outcome != "not_applied" or RAISED_IN in vars(refusal)
 
 

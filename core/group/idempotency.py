@@ -11,7 +11,7 @@ from functools import partial
 from hashlib import blake2b
 from operator import methodcaller
 from random import Random
-from typing import Any, Final, Protocol, TypedDict, TypeVar
+from typing import Any, Final, Protocol, TypedDict, TypeVar, cast
 
 from quorate.core import codec
 from quorate.core.background_calls import background, resend
@@ -164,10 +164,9 @@ class IdempotentProposer:
         seconds = self._transport.seconds(timeout)
         name = self.name(request_id, retry)
         if background.get():
+            call = cast("Callable[..., Awaitable[R]]", self.again)
             with self.tracker.using(name):
-                return await resend(
-                    self.again, attempt, timeout=timeout, request_id=name, retry=retry
-                )
+                return await resend(call, attempt, timeout=timeout, request_id=name, retry=retry)
         if name is None:
             return await attempt(seconds)
         again = retry_of(retry) or Retry(1)

@@ -105,7 +105,7 @@ class OutgoingMessage(Message):
         options, deadline = self.options or {}, self.deadline
         if options.get(PATIENT) and not self.stopping and self.asked_at is not None:
             # The turn may only just have started, or its refusal may be on its way.
-            self.options = {**options, PATIENT: False}
+            self.options: dict[str, Any] | None = {**options, PATIENT: False}
             self.caller.put_off(self, deadline - self.asked_at)
             self.deadline = deadline
         else:
