@@ -11,9 +11,10 @@ from functools import partial
 from hashlib import blake2b
 from operator import methodcaller
 from random import Random
-from typing import Any, Final, Protocol, TypedDict, TypeVar
+from typing import Any, Final, Protocol, TypedDict, TypeVar, cast
 
 from quorate.core import codec
+from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
     NotCommitted,
@@ -162,6 +163,10 @@ class IdempotentProposer:
         """
         seconds = self._transport.seconds(timeout)
         name = self.name(request_id, retry)
+        if background.get():
+            call = cast("Callable[..., Awaitable[R]]", self.again)
+            with self.tracker.using(name):
+                return await resend(call, attempt, timeout=timeout, request_id=name, retry=retry)
         if name is None:
             return await attempt(seconds)
         again = retry_of(retry) or Retry(1)
@@ -223,10 +228,12 @@ class HostIdempotentProposer(IdempotentProposer):
     def forget(self, keys: list[bytes]) -> None:
         """Start to delete the records of requests, if the group has the command for that."""
         if keys and self._versions.may_use(commands.FORGET_VERSION):
-            command, size_bytes = commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES
-            sent: Any = self._group.submitter.submit_nowait(command, size_bytes, FORGET_TIMEOUT_S)
-            # Ignore a failure, because the records then expire with their generation.
-            sent.waiter.add_done_callback(methodcaller("exception"))
+            self.submit_deletion(commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES)
+
+    def submit_deletion(self, command: Command, size_bytes: int) -> None:
+        """Start to delete released records. A later failure is ignored, since they also expire."""
+        sent: Any = self._group.submitter.submit_nowait(command, size_bytes, FORGET_TIMEOUT_S)
+        sent.waiter.add_done_callback(methodcaller("exception"))
 
     def is_done(self, scope: str, request_id: str) -> bool:
         """Return whether this host has applied the request."""

@@ -513,7 +513,7 @@ class Activation:
         if message.origin is None or at <= message.deadline or message.kind == "tell":
             return False
         text = f"agent {self.name!r}, {message.method}: the call was not started by its deadline"
-        message.fail(Timeout(text))
+        message.fail(self.refusal_of(message) or Timeout(text))
         return True
 
     async def _come_up(self, guard: Guard | None) -> None:

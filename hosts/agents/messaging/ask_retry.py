@@ -13,18 +13,20 @@ from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from quorate.core.background_calls import background, resend
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.messaging.cancellation import renewed
-from quorate.hosts.agents.messaging.options import KEPT_HERE
+from quorate.hosts.agents.messaging.options import KEPT_HERE, PATIENT
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
+from quorate.hosts.agents.state.deduplication import release_name
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
-"""The agent remembers a generated request ID for this long after the call's deadline."""
+"""The agent remembers a generated request ID for at most this long after the call's deadline."""
 
 
 ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
@@ -32,8 +34,17 @@ ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 
 
 def is_repeated(options: dict[str, Any]) -> bool:
-    """Return whether an ask with these options is retried."""
+    """Return whether an ask with these options is retried. `retry=None` only resends refusals."""
     return "retry" in options or options.get("delivery", "at_most_once") != "at_most_once"
+
+
+def _sent_options(options: Named) -> Named:
+    return {name: value for name, value in options.items() if name not in KEPT_HERE}
+
+
+def with_timeout(options: Named | None, timeout: float | None) -> Named:
+    """Return the options for one attempt of a background ask."""
+    return {**(options or {}), **({PATIENT: True} if timeout is None else {"timeout": timeout})}
 
 
 class AskHandle(Protocol):
@@ -92,7 +103,7 @@ class AskRetry:
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.is_backing_off = False
-        self._outcome = OutcomeTracker()
+        self.outcome = OutcomeTracker()
         """For a cancellation between attempts, which `Retry.request` cannot report."""
 
     @property
@@ -106,6 +117,11 @@ class AskRetry:
         if self.sent is None:
             return is_stoppable(self._options, self._options.get(KNOWN))
         return self.sent.is_stoppable
+
+    @property
+    def is_releasable(self) -> bool:
+        """Whether its ID was generated, and no copy of a failed attempt can still arrive."""
+        return "kept_s" in self._options and not self.outcome.may_be_applied
 
     def cancel(self) -> bool:
         """See `AskHandle`."""
@@ -134,7 +150,7 @@ class AskRetry:
 
     def on_failed(self, error: Unavailable) -> None:
         """Record an attempt that may be followed by another."""
-        self._outcome.record(error)
+        self.outcome.record(error)
         self.is_backing_off = True
         if self.stopping:
             self._end_cancelled()
@@ -142,7 +158,7 @@ class AskRetry:
     def _end_cancelled(self) -> None:
         self._try_no_more()
         text = f"agent {self.target!r}, {self.method}: it was cancelled"
-        is_unknown = self._outcome.may_be_applied
+        is_unknown = self.outcome.may_be_applied
         self.end(OutcomeUnknown(text, request_id=self.id) if is_unknown else Cancelled(text))
 
     def _try_no_more(self) -> None:
@@ -161,7 +177,10 @@ class AskRetry:
 
 
 class AskRetries:
-    """The retried calls of one host or client. `ask` sends one attempt."""
+    """The retried calls of one host or client.
+
+    `ask` sends one attempt. `release` gets the `release_name` of each ID that is no longer needed.
+    """
 
     def __init__(
         self,
@@ -170,7 +189,9 @@ class AskRetries:
         timeout_s: float,
         ask: Ask,
         interceptor: Interceptor,
+        release: Callable[[list[str]], None],
     ) -> None:
+        self._release = release
         self._loop = loop
         self._rng = rng
         self._timeout_s = timeout_s
@@ -179,19 +200,26 @@ class AskRetries:
 
     def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> AskRetry:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
-        timeout_s: float = options.get("timeout") or self._timeout_s
-        sent = self.named(self._interceptor.ask_options(target, method, args, kwargs, options))
+        is_guaranteed = options.get("delivery", "at_most_once") != "at_most_once"
+        retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
+        sent = self._interceptor.ask_options(target, method, args, kwargs, options)
+        sent = self.named(sent) if retry else _sent_options(sent)
+        if background.get():
+            sent = with_timeout(sent, options.get("timeout"))
         call = AskRetry(target, method, sent, self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
 
-        async def attempt(left_s: float) -> Any:
+        async def attempt(left_s: float | None) -> Any:
             nonlocal first
             present, first, call.is_backing_off = first, None, False
             try:
                 if present is None:
-                    present = self._ask(target, method, args, kwargs, {**sent, "timeout": left_s})
+                    # A repeat of what may have run must not outlast the stored result.
+                    is_patient = PATIENT in sent and not call.outcome.may_be_applied
+                    again = sent if is_patient else {**sent, "timeout": left_s}
+                    present = self._ask(target, method, args, kwargs, again)
                     call.sent = present
                 assert present.future is not None
                 return await present.future
@@ -199,7 +227,13 @@ class AskRetries:
                 call.on_failed(error)
                 raise
 
-        work = self._repeat(call, options.get("retry") or ALWAYS, attempt, timeout_s)
+        def attempts(timeout: float | None) -> Awaitable[Any]:
+            if retry is None:
+                return attempt(timeout)
+            timeout_s, chance = timeout or self._timeout_s, self._rng.random
+            return retry.request(attempt, request_id=call.id, timeout_s=timeout_s, chance=chance)
+
+        work = self._repeat(call, attempts, options.get("timeout"))
         call.task = start_task(self._loop, work, name=f"{method} of {target}")
         self._calls.add(call)
         call.task.add_done_callback(lambda _: self._calls.discard(call))
@@ -207,27 +241,23 @@ class AskRetries:
 
     def named(self, options: dict[str, Any]) -> dict[str, Any]:
         """Return the options to send with each attempt, adding a request ID if one is needed."""
-        sent = {name: value for name, value in options.items() if name not in KEPT_HERE}
+        sent = _sent_options(options)
         if "request_id" not in sent and options.get("delivery") != "at_least_once":
             sent["request_id"] = f"{self._rng.getrandbits(120):030x}"
             sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S
         return sent
 
     async def _repeat(
-        self,
-        call: AskRetry,
-        retry: Retry,
-        attempt: Callable[[float], Awaitable[Any]],
-        timeout_s: float,
+        self, call: AskRetry, attempts: Callable[..., Awaitable[Any]], timeout: float | None
     ) -> None:
         try:
-            value = await retry.request(
-                attempt, request_id=call.id, timeout_s=timeout_s, chance=self._rng.random
-            )
+            value = await resend(attempts, timeout=timeout)
         except Exception as error:
             call.end(error)
         else:
             call.end(None, value)
+            if call.is_releasable:
+                self._release([release_name(call.id)])
 
     def stop(self) -> None:
         """Stop retrying, and fail the pending calls. Safe to call twice."""
