@@ -19,6 +19,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
+from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
 from quorate.core.tasks import start_task
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
@@ -30,6 +31,8 @@ CONFIRM_S: Final = 0.1
 """How long the confirmation of an offer waits for a report with which it can share a command."""
 HEAD_START_S: Final = 0.25
 """How long a fetcher whose worker could not read a job leaves new jobs to other processes."""
+REJOIN_S: Final = JOB_QUEUE_IDLE_MS / 2000
+"""How often several idle workers repeat their take, because an unused queue forgets its waiters."""
 
 
 class Process(Protocol):
@@ -134,6 +137,9 @@ class JobFetcher:
 
     async def _run(self) -> None:
         try:
+            if self._terms.process and not self._unsent and self._jobs_to_ask() > 1:
+                # Join the waiting list now, or one process would take all of a queue's first batch.
+                await self._workers.spawn(self._exchange([], job_commands.FIRST))
             while self._unsent or self._idle_slots() or self._is_listed:
                 if self._unsent:
                     await self._send_reports()
@@ -204,10 +210,12 @@ class JobFetcher:
         asked_at = self._loop.time()
         turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
         turn.add_done_callback(lambda _: woken.done() or woken.set_result(None))
+        rejoin = self._loop.call_later(REJOIN_S, self._rejoin)
         try:
             if not turn.done():
                 await woken
         finally:
+            rejoin.cancel()
             is_done = not turn.cancel()
         if not is_done:
             return woken.result()
@@ -218,6 +226,10 @@ class JobFetcher:
         if isinstance(result, int) and self._loop.time() < self._head_start_until:
             await asyncio.sleep(HEAD_START_S)
         return result
+
+    def _rejoin(self) -> None:
+        if len(self._waiting) > 1:
+            self.wake(job_commands.FIRST)
 
     def _accept(self, jobs: list[View]) -> None:
         """Start offered jobs at once. Their confirmation follows."""

@@ -267,7 +267,8 @@ class Jobs:
         if take is not None:
             self._waits.on_present(take.waiter)
         # A stalled host would learn of new jobs too late, but must recover those it has taken.
-        if self._group.stalled and reports and take and take.mode != job_commands.REPEATED:
+        is_new = take and (reports or take.waiter) and take.mode != job_commands.REPEATED
+        if self._group.stalled and take and is_new:
             take = take._replace(count=0)
 
         async def write(writes: Writes, left_s: float) -> Sequence[str]:

@@ -12,13 +12,19 @@ the take stands again.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
 from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import ops
-from quorate.core.machine.commands import FINISH_JOB_VERSION, KEY_ORDER_VERSION, KNOWN_JOBS_VERSION
+from quorate.core.machine.commands import (
+    FINISH_JOB_VERSION,
+    KEY_ORDER_VERSION,
+    KNOWN_JOBS_VERSION,
+    SHARED_BATCH_VERSION,
+)
 from quorate.core.machine.jobs import migration
 from quorate.core.machine.jobs.job_commands import (
     CONFIRM_ALL,
@@ -165,6 +171,8 @@ class JobApplier:
         stage = queue.stages.get(0)
         if not stage or stage.available or queue.rules.of_stage(0).tries < OFFER_TRIES_MIN:
             return
+        is_shared = self._table.version() >= SHARED_BATCH_VERSION
+        turns: deque[tuple[Waiter, list[str]]] = deque()
         for id_, waiter in list(stage.waiters.items()):
             if not waiter.unfilled:
                 if (queue.name, waiter.offered[0]) not in self._table.running:  # it has died
@@ -172,9 +180,15 @@ class JobApplier:
             elif waiter.host and not waiter.offered:
                 offered: list[str] = []
                 stage.wait(id_, waiter._replace(revision=self._fx.revision, offered=offered))
-                yield from repeat((waiter, offered), waiter.asked)
+                yield from repeat((waiter, offered), 1 if is_shared else waiter.asked)
+                turns.append((waiter, offered))
             else:  # it is the turn of a waiter that must ask for its jobs
                 return
+        while turns:  # every waiter has a job, and the rest are dealt round-robin
+            waiter, offered = turn = turns.popleft()
+            if len(offered) < waiter.asked:
+                yield turn
+                turns.append(turn)
 
     def deliver(self, command: list[Any]) -> Result:
         """[revision]"""
@@ -239,6 +253,7 @@ class JobApplier:
             return [take.id] if job and self._take_named(queue, job, take, now_ms) else []
         stage, taken, missed = queue.stage(take.stage), list[str](), 0
         count = take.count
+        is_shared = take.waiter in stage.waiters and table.version() >= SHARED_BATCH_VERSION
         counts_by_key = queue.rules.key_limit > 0 and table.version() >= KEY_ORDER_VERSION
         while len(taken) < count and missed < JOBS_SWEPT_MAX:
             if (next_id := queue.pick(stage, counts_by_key=counts_by_key)) is None:
@@ -246,13 +261,16 @@ class JobApplier:
             id_ = next_id.decode()
             job = table.find(queue, id_)
             assert job is not None  # a job and its index rows are written together
+            if is_shared and not taken:
+                queue.settle()
+                count = min(count, stage.share_of(take.waiter, job[0].revision))
             if self._start(queue, id_, job, take, now_ms):
                 taken.append(id_)
             else:
                 missed += 1
         if take.waiter:
             terms = take.taker, take.ttl_ms, take.process
-            waiter = Waiter(count - len(taken), self._fx.revision, host, *terms)
+            waiter = Waiter(take.count - len(taken), self._fx.revision, host, *terms)
             stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
         return taken
 

@@ -148,6 +148,22 @@ class Stage:
         if waiter.asked and len(waiters) < JOB_WAITERS_MAX:
             waiters[id_] = waiter
 
+    def share_of(self, id_: int, ready_revision: int) -> int:
+        """Return how many of the available jobs a waiter may take.
+
+        It shares them with those that were already waiting at `ready_revision`. A waiter that has
+        had its share is listed again with a later revision.
+        """
+        rooms = sorted(
+            other.unfilled
+            for other_id, other in self.waiters.items()
+            if other_id != id_ and other.revision <= ready_revision
+        )
+        left = self.available
+        for served, room in enumerate(rooms):
+            left -= min(room, left // (len(rooms) - served + 1))
+        return left
+
     def turn_of(self, id_: int) -> tuple[float | None, int]:
         """See `JobReads.turn`."""
         waiters = self.waiters
