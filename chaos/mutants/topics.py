@@ -33,8 +33,8 @@ class SkippingReader(Reader):
 
     def _next_placed(self, log: Log) -> Row | None:
         row = super()._next_placed(log)
-        if self._pattern.literal_prefix:
-            self._position = max(self._position, log.last)
+        if self.pattern.literal_prefix:
+            self.position = max(self.position, log.last)
         return row
 
 

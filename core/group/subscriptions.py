@@ -8,9 +8,11 @@ unrelated changes. A subscription lasts for one wait, so a slow listener uses no
 from __future__ import annotations
 
 import asyncio
+import weakref
+from collections import deque
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any
+from typing import Any, Final
 
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
@@ -21,6 +23,7 @@ Owner = bytes
 """The owner of a claim on a lock or an election. See `Claimant`."""
 Place = tuple[Space, str | None]
 """A space and a namespace within it. None means all namespaces."""
+RECENT_REVISIONS_MAX: Final = 64
 
 
 class Subscription:
@@ -76,6 +79,24 @@ class Subscription:
         self.end()
 
 
+class RecentChanges:
+    """The last revisions that changed a prefix. Nothing is known up to the first of them."""
+
+    def __init__(self, where: tuple[Place, str], revision: int) -> None:
+        self.where = where
+        self.revisions = deque([revision], maxlen=RECENT_REVISIONS_MAX)
+
+    def take(self, event: Event) -> None:
+        if event.revision > self.revisions[-1]:
+            self.revisions.append(event.revision)
+
+    def skip_unchanged(self, cursor: int, end: int) -> int:
+        """Return the first revision from `cursor` that may have changed the prefix, or `end`."""
+        if cursor <= self.revisions[0]:
+            return cursor
+        return next((revision for revision in self.revisions if revision >= cursor), end)
+
+
 class Subscriptions:
     """The subscriptions of one host. `revision_now` returns the state's current revision."""
 
@@ -84,11 +105,12 @@ class Subscriptions:
     ) -> None:
         self._make_future = make_future
         self._revision_now = revision_now
-        self._places: dict[Place, PrefixIndex[Subscription]] = {}
+        self._places: dict[Place, PrefixIndex[Subscription | RecentChanges]] = {}
+        self._abandoned: list[RecentChanges] = []
         self._owners: dict[Owner, Subscription] = {}
         self._stopped = False
         self.waiting = 0
-        """The number of subscriptions. While it is 0, events are not dispatched at all."""
+        """The number of subscriptions."""
         self.revision = 0
         """The last revision whose events were dispatched."""
 
@@ -98,6 +120,20 @@ class Subscriptions:
         one = self._begin((place, prefix))
         self._places.setdefault(place, PrefixIndex()).add(prefix, one)
         return one
+
+    def track(self, reader: object, place: Place, prefix: str) -> RecentChanges:
+        """Record which revisions change a prefix, for as long as `reader` exists."""
+        self._remove_abandoned()
+        changes = RecentChanges((place, prefix), self._revision_now())
+        self._places.setdefault(place, PrefixIndex()).add(prefix, changes)
+        # A finalizer can run in any thread, or during a dispatch, so it must not change the index.
+        weakref.finalize(reader, self._abandoned.append, changes)
+        return changes
+
+    def _remove_abandoned(self) -> None:
+        while self._abandoned:
+            changes = self._abandoned.pop()
+            self._remove(changes, *changes.where)
 
     def of_owner(self, owner: Owner) -> Subscription:
         """Subscribe to the events of `owner`'s claim on a lock or an election."""
@@ -117,10 +153,12 @@ class Subscriptions:
         self.waiting -= 1
         if isinstance(one.where, bytes):
             del self._owners[one.where]
-            return
-        place, prefix = one.where
+        else:
+            self._remove(one, *one.where)
+
+    def _remove(self, listener: Subscription | RecentChanges, place: Place, prefix: str) -> None:
         found = self._places[place]
-        found.remove(prefix, one)
+        found.remove(prefix, listener)
         if not found:
             del self._places[place]
 
@@ -130,12 +168,13 @@ class Subscriptions:
         """Dispatch the flattened events of an entry that advanced the state to `revision`."""
         self.revision = revision
         places, owners = self._places, self._owners
-        if not self._may_concern_anybody(events):
+        self._remove_abandoned()
+        if not (places or owners) or not self._may_concern_anybody(events):
             return
         for at in range(0, len(events), EVENT_FIELDS):
             _, kind, namespace, key, _, _, _, info = flat = events[at : at + EVENT_FIELDS]
             space = kind[: kind.index(".")]
-            concerned: list[Subscription] = []
+            concerned: list[Subscription | RecentChanges] = []
             for place in ((space, namespace), (space, None)):
                 if place in places:
                     concerned += places[place].of(key)
@@ -162,16 +201,21 @@ class Subscriptions:
     def on_snapshot_installed(self) -> None:
         """Wake all subscribers after skipped entries, so they reread from their cursors."""
         for one in self._everyone():
-            one.end()
-            one.wake()
+            if isinstance(one, RecentChanges):
+                one.revisions.clear()
+                one.revisions.append(self._revision_now())
+            else:
+                one.end()
+                one.wake()
 
     def stop(self) -> None:
         """Wake all subscribers, and make later waits return immediately."""
         self._stopped = True
         for one in self._everyone():
-            one.wake()
+            if isinstance(one, Subscription):
+                one.wake()
 
-    def _everyone(self) -> list[Subscription]:
+    def _everyone(self) -> list[Subscription | RecentChanges]:
         places = [one for place in self._places.values() for one in place.all()]
         return [*self._owners.values(), *places]
 

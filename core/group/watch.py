@@ -2,7 +2,7 @@
 
 A watch holds only a cursor. It reads pages from the local history, and subscribes once it has
 caught up. A slow reader therefore uses no memory, and leader changes do not affect it. Missing
-history raises `Compacted`.
+history raises `Compacted`, unless the host has recorded that none of it concerned the watch.
 """
 
 from __future__ import annotations
@@ -131,6 +131,7 @@ class Watch(PublicApi, Generic[V]):
         namespace = namespace if space == "kv" else None
         self._filter = WatchFilter(space, namespace, prefix=prefix)
         self._subscribe = lambda: group.subscriptions.under(space, prefix, namespace)
+        self._recent = group.subscriptions.track(self, (space, namespace), prefix)
 
     def _begin(self, space: Space, prefix: str, from_revision: int | None, now: int) -> None:
         if from_revision is not None and from_revision < 0:
@@ -199,6 +200,8 @@ class Watch(PublicApi, Generic[V]):
     def _read_page(self) -> int:
         """Load the matching events of one page, and return the cost of delivering them."""
         machine, first, matches = self._group.machine, self._next, self._filter.matches
+        if first < machine.events_oldest_revision:
+            first = self._recent.skip_unchanged(first, machine.revision + 1)
         page = self._group.history.page(machine, first)
         events = page.under(self._filter.prefix or "")
         self._page = self._page[self._at :]  # not empty if another task reads this watch too

@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from itertools import count, repeat
 from operator import itemgetter
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
+from weakref import WeakSet
 
 from quorate.core.errors import InvariantBroken
 from quorate.core.machine.patterns import Pattern
@@ -46,9 +47,19 @@ class Entry(NamedTuple):
     at_ms: int
     """In cluster time."""
     size_bytes: int
+    strand: str
+    number: int
 
 
 _new_entry: Final = maker(Entry)
+
+
+class LogReader(Protocol):
+    """The parts of `Reader` that a log uses."""
+
+    pattern: Pattern
+    position: int
+    ahead: dict[str, int]
 
 
 class Waiter:
@@ -91,6 +102,7 @@ class Log:
         self.size_bytes = 0
         self.floor: int = rows.get(self._group.machine, rows.key_of(rows.FLOOR, topic), 0)
         self.waiters = SubjectIndex[Waiter]()
+        self.busy_readers = WeakSet[LogReader]()
         self.used_at = 0.0
 
     @property
@@ -136,7 +148,9 @@ class Log:
             sizes = [len(value) + rest + PACKED_BYTES for value in stored.values]
         positions = count(revision * rows.SLOTS + stored.slot)
         at_ms = repeat(stored.cluster_ms or stored.at_ms)
-        entries = map(_new_entry, zip(positions, repeat(key), subjects, at_ms, sizes))
+        strand, numbers = repeat(stored.strand), count(stored.number)
+        fields = zip(positions, repeat(key), subjects, at_ms, sizes, strand, numbers)
+        entries = map(_new_entry, fields)
         self.size_bytes += sum(sizes)
         if self.complete:
             self.entries += entries
@@ -144,11 +158,29 @@ class Log:
             heappush(self._unsorted, list(entries))
 
     def on_floor(self, floor: int) -> None:
+        if self.busy_readers:
+            self._advance_readers(floor)
         self.floor = floor
         if self.complete:
             dropped = self.count_to(floor)
             self.size_bytes -= sum(map(_SIZE, self.entries[:dropped]))
             del self.entries[:dropped]
+
+    def _advance_readers(self, floor: int) -> None:
+        """Move the busy readers past the messages up to `floor`, unless they would miss one."""
+        unaffected = SubjectIndex[LogReader]()
+        for reader in self.busy_readers:
+            if self.floor <= reader.position < floor:
+                unaffected.add(reader.pattern, reader)
+        for entry in reversed(self.entries[: self.count_to(floor)] if unaffected else ()):
+            for reader in unaffected.of(entry.subject):
+                if entry.number <= reader.ahead.get(entry.strand, -1):
+                    continue  # it was read before it had a position
+                unaffected.remove(reader.pattern, reader)
+                if entry.position <= reader.position:  # it has read its last match
+                    reader.position = floor
+        for reader in unaffected.all():
+            reader.position = floor
 
     def count_to(self, position: int) -> int:
         """Return the number of retained messages up to a position."""

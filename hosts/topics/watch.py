@@ -52,16 +52,16 @@ class Reader:
         place: Place,
     ) -> None:
         self._group, self._logs, self._early = background.group, logs, early
-        self._topic, self._pattern = topic, Pattern(pattern)
-        self._position, self._ahead = place
+        self._topic, self.pattern = topic, Pattern(pattern)
+        self.position, self.ahead = place
         self._notification = AppliedSignal(background.group.own_loop.create_future)
         self._waiter: Waiter | None = None
         self._count = 0
 
     @property
     def cursor(self) -> str:
-        position = max(self._position, self._waiter.upto if self._waiter else 0)
-        return str(position) + "".join(f".{name}-{at}" for name, at in self._ahead.items())
+        position = max(self.position, self._waiter.upto if self._waiter else 0)
+        return str(position) + "".join(f".{name}-{at}" for name, at in self.ahead.items())
 
     async def next(self) -> Row:
         """Return the next message. Cancelling consumes nothing. Raises `Compacted`, `Stopped`."""
@@ -70,56 +70,59 @@ class Reader:
         self._count += 1
         while True:
             log = await self._logs.of(self._topic)
+            log.busy_readers.add(self)
             if (row := self._next_placed(log)) is not None:
                 return row
-            if self._position < log.last:
+            if self.position < log.last:
                 await self._group.history.take_turn(lambda: BATCH_COST_EVENTS)
-            elif self._position > rows.behind(self._group.machine.revision):
+            elif self.position > rows.behind(self._group.machine.revision):
                 await self._catch_up()  # the cursor comes from a host that is ahead
             elif (row := self._next_early()) is not None:
                 return row
             else:
-                waiter = self._waiter = Waiter(log, self._pattern, self._notification.notify)
+                log.busy_readers.discard(self)
+                waiter = self._waiter = Waiter(log, self.pattern, self._notification.notify)
                 try:
                     await self._notification.wait()
                 finally:
-                    self._position, self._waiter = max(self._position, waiter.end()), None
+                    self.position, self._waiter = max(self.position, waiter.end()), None
+                    log.busy_readers.add(self)  # the wait may have been cancelled
 
     async def _catch_up(self) -> None:
         """Wait for this host to reach the cursor. Raises `Compacted` if the group never did."""
         await asyncio.sleep(BEHIND_S)
-        if self._position <= rows.behind(self._group.machine.revision):
+        if self.position <= rows.behind(self._group.machine.revision):
             return
         with suppress(Unavailable):
             machine = await self._group.read_point("linearizable", None)
-            if self._position > rows.behind(machine.revision):
-                cursor, self._position, self._ahead = self._position, 0, {}
+            if self.position > rows.behind(machine.revision):
+                cursor, self.position, self.ahead = self.position, 0, {}
                 raise Compacted(
                     f"topic {self._topic!r}: cursor {cursor} is from another cluster, or from "
                     "before this one was wiped; the watch continues with the oldest message"
                 )
 
     def _next_placed(self, log: Log) -> Row | None:
-        before, self._position = self._position, max(self._position, log.floor, 1)
+        before, self.position = self.position, max(self.position, log.floor, 1)
         if 0 < before < log.floor:
             raise Compacted(
                 f"topic {self._topic!r} has dropped messages after this cursor; the watch "
                 "continues with the oldest retained message"
             )
-        for entry in log.after(self._position):
-            self._position = entry.position
-            if self._pattern.matches(entry.subject):
+        for entry in log.after(self.position):
+            self.position = entry.position
+            if self.pattern.matches(entry.subject):
                 row = log.row(entry)
-                if not row.strand or row.number > self._ahead.get(row.strand, 0):
+                if not row.strand or row.number > self.ahead.get(row.strand, 0):
                     return row
         return None
 
     def _next_early(self) -> Row | None:
         early = self._early
-        self._ahead = {name: at for name, at in self._ahead.items() if at > early.placed(name)}
-        for row in early.after(self._topic, self._ahead):
-            self._ahead[row.strand] = row.number
-            if self._pattern.matches(row.subject):
+        self.ahead = {name: at for name, at in self.ahead.items() if at > early.placed(name)}
+        for row in early.after(self._topic, self.ahead):
+            self.ahead[row.strand] = row.number
+            if self.pattern.matches(row.subject):
                 return row
         return None
 

@@ -1,0 +1,91 @@
+"""A busy watch gets `Compacted` only if it may have missed a change of its own."""
+
+from contextlib import nullcontext
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group import subscriptions
+from quorate.core.machine import watch_history
+from quorate.hosts.topics.message_index import Log
+from tests.hosts.host.support import wait
+
+
+@pytest.fixture(autouse=True)
+def short_history(monkeypatch):
+    monkeypatch.setattr(watch_history, "EVENTS_KEEP_BYTES", 200_000)
+
+
+async def compact(host):
+    revision = host.machine.revision + 1
+    while host.machine.events_oldest_revision <= revision:
+        await host.kv.put("other", bytes(100_000))
+
+
+def compacted_if(is_expected):
+    return pytest.raises(quorate.Compacted) if is_expected else nullcontext()
+
+
+@pytest.mark.parametrize("is_injected", [False, True])
+async def test_watches_of_keys_and_names_outlast_other_changes(is_injected, monkeypatch):
+    if is_injected:
+        monkeypatch.setattr(subscriptions.RecentChanges, "skip_unchanged", lambda _, at, end: at)
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        watches = host.kv.watch("own/"), host.registry.watch("own/")
+        for key in ("own/1", "own/2"):
+            await compact(host)
+            await host.kv.put(key, 1)
+            await host.registry.register(key, 1)
+            for watch in watches:
+                with compacted_if(is_injected):
+                    assert (await anext(watch)).key == key
+
+
+@pytest.mark.parametrize("how", ["recorded", "forgotten", "before the watch", "in a snapshot"])
+async def test_a_missed_change_is_never_skipped(how, monkeypatch):
+    monkeypatch.setattr(subscriptions, "RECENT_REVISIONS_MAX", 4)
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        watch = host.kv.watch("own")
+        with monkeypatch.context() as patch:
+            if how == "in a snapshot":
+                patch.setattr(subscriptions.Subscriptions, "on_events", lambda *_: None)
+            await host.kv.put("own", "missed")
+        if how == "in a snapshot":
+            host.group.subscriptions.on_snapshot_installed()
+        elif how == "before the watch":
+            watch = host.kv.watch("own", after=watch.cursor)
+        await compact(host)
+        for number in range(5 if how == "forgotten" else 1):
+            await host.kv.put("own", number)
+        with pytest.raises(quorate.Compacted):
+            await anext(watch)
+
+
+async def test_an_abandoned_watch_is_no_longer_tracked():
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        before = len(host.group.subscriptions._everyone())
+        host.kv.watch("own")
+        await host.kv.put("other", 1)
+        assert len(host.group.subscriptions._everyone()) == before
+
+
+@pytest.mark.parametrize("is_injected", [False, True])
+async def test_a_topic_watch_outlasts_the_retention_of_other_subjects(is_injected, monkeypatch):
+    if is_injected:
+        monkeypatch.setattr(Log, "_advance_readers", lambda *_: None)
+    async with VirtualCluster.local(1) as cluster:
+        topic = cluster.hosts["a"].topic("t", messages_max=2)
+        quiet, lagging = topic.watch("own"), topic.watch("own*")
+        await topic.publish("own", "first")
+        assert (await anext(quiet)).value == (await anext(lagging)).value == "first"
+        for subject in ("other", "own too", "other", "other", "other", "own"):
+            await topic.publish(subject, "later")
+        await wait(3)
+        with pytest.raises(quorate.Compacted):
+            await anext(lagging)
+        with compacted_if(is_injected):
+            assert (await anext(quiet)).value == "later"
