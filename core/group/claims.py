@@ -63,7 +63,19 @@ class Claims:
         self.held = 0
         self.acquired: dict[Claim, Lease] = {}
         """Claims taken with `acquire`, which no block will release."""
+        self.by_lease: dict[int, set[Claim]] = {}
+        """The claims that are held or awaited."""
         self._leaving: dict[asyncio.Task[bool], tuple[str, str]] = {}
+
+    def are_all_held(self, lease: int) -> bool:
+        """Return whether a lease has claims, and none of them waits for its grant."""
+        return lease in self.by_lease and not any(claim.lost for claim in self.by_lease[lease])
+
+    def forget(self, claim: Claim, lease: int) -> None:
+        claims = self.by_lease.get(lease, set())
+        claims.discard(claim)
+        if not claims:
+            self.by_lease.pop(lease, None)
 
     def leave(self, kind: str, name: str, task: asyncio.Task[bool] | None) -> None:
         """Track the release of a possibly granted claim. `task` ends once it is gone."""
@@ -203,6 +215,7 @@ class Claim:
             self._lease = await leases.session()
         else:
             self._lease = await leases.grant(self._ttl)
+        self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
         while True:
             try:
                 _, _, answer = await self._group.propose(self._acquire_command(), 128, None)
@@ -271,6 +284,8 @@ class Claim:
 
     def _on_lost(self, why: str) -> None:
         self._scope.trip(lambda: LockLost(f"{self.kind} {self.name!r} is lost: {why}"))
+        if self._lease is not None:  # the holder may never call `release`
+            self._claims.forget(self, self._lease.id)
         self._end(why)
 
     def _end(self, why: str) -> None:
@@ -292,6 +307,7 @@ class Claim:
         if lease is None:
             return None
         lease.no_longer(self._on_lost)
+        self._claims.forget(self, lease.id)
         self._end(lease.lost or "it was released")
         if self._ttl is not None:
             return self._claims.leases.drop(lease)

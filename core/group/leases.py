@@ -139,7 +139,7 @@ class Leases(PublicApi):
         group: GroupTransport,
         *,
         session_ttl_s: float,
-        is_behind: Callable[[], bool] = lambda: False,
+        may_renew: Callable[[int], bool] = lambda lease: True,
         on_survived: Callable[[int], None] = lambda lease: None,
     ) -> None:
         self._group = group
@@ -156,7 +156,7 @@ class Leases(PublicApi):
         self._stopped = False
         self._counts = dict.fromkeys(("granted", "lost", "keepalives", "unanswered"), 0)
         self.on_lost: Callable[[int, str], None] = lambda lease, why: None
-        self._is_behind = is_behind
+        self._may_renew = may_renew
         self._on_survived = on_survived
         """Called with a session lease that is lost although this process has not frozen."""
         self._freezes = FreezeDetector(self.now, session_ttl_s)
@@ -418,9 +418,9 @@ class Leases(PublicApi):
 
     def _ask(self, due: list[LeaseValidity], now: float) -> None:
         leader = self._group.leader
-        # A host that is behind cannot see a lock that it is granted, and would block the others.
-        if leader is None or self._is_behind():
+        if leader is None:
             return
+        due = [hold for hold in due if self._may_renew(hold.lease)]
         for start in range(0, len(due), LEASES_PER_MESSAGE_MAX):
             some = due[start : start + LEASES_PER_MESSAGE_MAX]
             self._asking.spawn(self._renew_some(leader, some, now))

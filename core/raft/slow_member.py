@@ -25,6 +25,8 @@ DISK_LAG_MAX_S: Final = 2.5
 """A member is behind when its disk has kept a committed entry waiting for this long."""
 LAG_MAX_S: Final = 5.0
 """The same for any other cause, such as a narrow link."""
+CATCH_UP_MAX_S: Final = 60.0
+"""A member with this lag no longer counts as catching up, even if entries keep arriving."""
 TOLERATED_LAG_S: Final = 0.5
 PENALTY_MAX_S: Final = DISK_LAG_MAX_S - TOLERATED_LAG_S
 """Shorter disruptions add up to a penalty, which stalls the member at this size."""
@@ -65,7 +67,8 @@ class LagMonitor:
         self._uncommitted: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
         self._unwritten: deque[_Sample] = deque()
         self._commits: deque[_Sample] = deque(maxlen=RECENT_COMMITS_MAX)
-        self._newest = 0
+        self._newest = self._durable = 0
+        self._advanced_at = 0.0
         self._majority_s = self._penalty_s = 0.0
         self._writing_s = self._last_sync_s = self._synced_at = 0.0
         self._slow_at = self._recovered_at = float("-inf")
@@ -85,6 +88,12 @@ class LagMonitor:
     def is_behind(self) -> bool:
         """Whether the lag is over its limit at this moment."""
         return self.disk_lag_s >= DISK_LAG_MAX_S or self.lag_s >= LAG_MAX_S
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether entries keep arriving, the disk writes them promptly, and the lag is bounded."""
+        is_advancing = self._time - self._advanced_at < LAG_MAX_S
+        return is_advancing and self.sync_s < SLOW_SYNC_S and self.lag_s < CATCH_UP_MAX_S
 
     @property
     def wants_probe(self) -> bool:
@@ -138,6 +147,8 @@ class LagMonitor:
         self._time += elapsed_s
         if syncing:
             self._writing_s += elapsed_s
+        if durable != self._durable:
+            self._durable, self._advanced_at = durable, self._time
         self._sample(max(received, committed), committed, durable)
         self.lag_s = self.disk_lag_s = 0.0
         if self._unwritten:

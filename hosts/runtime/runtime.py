@@ -160,7 +160,7 @@ class Runtime(Hooks):
         self.leases = Leases(
             self.group,
             session_ttl_s=settings.session_lease_s,
-            is_behind=lambda: self.driver is not None and self.driver.lag.is_behind,
+            may_renew=self._may_renew,
             on_survived=self._on_session_survived,
         )
         self.claims = Claims(self.group, self.leases, name=host_id)
@@ -419,6 +419,12 @@ class Runtime(Hooks):
         self.agents.on_stalled()
         self.queues.on_stalled()
         self.topics.wake_groups()
+
+    def _may_renew(self, lease: int) -> bool:
+        if self.driver is None or not self.driver.lag.is_behind:
+            return True
+        # A host that is behind cannot see what it is granted, and would block the others.
+        return self.driver.lag.is_catching_up and self.claims.are_all_held(lease)
 
     def _on_session_survived(self, lease: int) -> None:
         """Report that the messages claimed under this lost session lease did not crash the host."""
