@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future
@@ -25,6 +26,12 @@ from quorate.hosts.model.event_loop_affinity import needs_loop
 T = TypeVar("T")
 THREADS_MAX: Final = 4096
 """Per process. Further calls wait for a thread."""
+UNPACED_CALLS_MAX: Final = 3
+"""This many calls run at once however busy the interpreter is."""
+PROBE_S: Final = 0.001
+GIL_WAIT_MAX_S: Final = 0.015
+"""The tolerated mean wait for the GIL. Each thread that computes adds about 5 ms."""
+EXCESS_WAIT_MAX_S: Final = 1.0
 IDLE_THREAD_S: Final = 5.0
 """How long an idle thread waits for the next call before it ends."""
 LOOP_HINT: Final = (
@@ -181,8 +188,21 @@ def _discard(work: Future[Outcome]) -> None:
         value.close()
 
 
+def _measure_gil_wait_s() -> float:
+    """Return how long it takes to get the GIL back, as the event loop must after each I/O call."""
+    began, cpu_began = time.monotonic(), time.process_time()
+    time.sleep(PROBE_S)  # tidy-ok: only the pacing thread calls this
+    if time.process_time() - cpu_began < PROBE_S / 2:  # other processes caused any delay
+        return 0.0
+    return time.monotonic() - began - PROBE_S
+
+
 class _Threads:
-    """Daemon threads, started on demand. `ThreadPoolExecutor` would join them at exit."""
+    """Daemon threads, started on demand. `ThreadPoolExecutor` would join them at exit.
+
+    The event loop gets the GIL no more often than any thread that computes. Calls beyond the first
+    few are therefore held, and start one by one while the GIL is easy to get.
+    """
 
     def __init__(self) -> None:
         self.reset()
@@ -191,18 +211,47 @@ class _Threads:
         """Forget all threads: a forked child has none of them."""
         self._changed = threading.Condition()
         self._calls: deque[tuple[Future[Outcome], Callable[[], Outcome]]] = deque()
+        self._held: deque[tuple[Future[Outcome], Callable[[], Outcome]]] = deque()
         self._count = self._idle = 0
+        self._is_pacing = False
+        self._excess_wait_s = 0.0
+        """The sum of the waits beyond the tolerated mean, so that no lucky probe starts a call."""
 
     def submit(self, call: Callable[[], Outcome]) -> Future[Outcome]:
         work: Future[Outcome] = Future()
         with self._changed:
-            if self._idle <= len(self._calls) and self._count < THREADS_MAX:
-                threading.Thread(target=self._serve, name="quorate worker", daemon=True).start()
-                self._count += 1
-                self._idle += 1
-            self._calls.append((work, call))
-            self._changed.notify()
+            if self._has_few_calls():
+                self._start(work, call)
+                return work
+            if not self._is_pacing:
+                threading.Thread(target=self._pace, name="quorate pacer", daemon=True).start()
+                self._is_pacing = True
+            self._held.append((work, call))
         return work
+
+    def _has_few_calls(self) -> bool:
+        return self._count - self._idle + len(self._calls) < UNPACED_CALLS_MAX
+
+    def _start(self, work: Future[Outcome], call: Callable[[], Outcome]) -> None:
+        if self._idle <= len(self._calls) and self._count < THREADS_MAX:
+            threading.Thread(target=self._serve, name="quorate worker", daemon=True).start()
+            self._count += 1
+            self._idle += 1
+        self._calls.append((work, call))
+        self._changed.notify()
+
+    def _pace(self) -> None:
+        while True:
+            excess_s = self._excess_wait_s + _measure_gil_wait_s() - GIL_WAIT_MAX_S
+            with self._changed:
+                self._excess_wait_s = min(max(0.0, excess_s), EXCESS_WAIT_MAX_S)
+                if not self._held:
+                    self._is_pacing = False
+                    return
+                if not self._excess_wait_s and not self._calls:
+                    with suppress(RuntimeError):  # the system has no more threads: wait for one
+                        self._start(*self._held[0])
+                        self._held.popleft()
 
     def _serve(self) -> None:
         while self._serve_one():
@@ -219,6 +268,8 @@ class _Threads:
         outcome = call() if work.set_running_or_notify_cancel() else None
         with self._changed:  # before the caller wakes, so that its next call reuses this thread
             self._idle += 1
+            if self._held and (not self._excess_wait_s or self._has_few_calls()):
+                self._calls.append(self._held.popleft())
         if outcome is not None:
             work.set_result(outcome)
         return True

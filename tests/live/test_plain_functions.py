@@ -152,6 +152,44 @@ async def test_a_call_that_is_cancelled_while_it_waits_for_a_thread_never_runs(m
     assert began == ["later"]
 
 
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_thousand_functions_that_wait_run_together(monkeypatch):
+    monkeypatch.setattr(functions, "_threads", functions._Threads())
+    monkeypatch.setattr(functions, "IDLE_THREAD_S", 0)
+    barrier = threading.Barrier(1000, timeout=3 * WAIT_S)
+    await asyncio.gather(*(call_in_thread(barrier.wait) for _ in range(barrier.parties)))
+
+
+@pytest.mark.parametrize("injected_bug", [False, True])
+@pytest.mark.runner(run=asyncio.run)
+async def test_functions_that_compute_wait_for_each_other(monkeypatch, injected_bug):
+    monkeypatch.setattr(functions, "_threads", functions._Threads())
+    if injected_bug:
+        monkeypatch.setattr(functions, "GIL_WAIT_MAX_S", WAIT_S)
+    count, stop, began = 20, threading.Event(), []
+
+    def compute():
+        began.append(None)
+        while len(began) < count and not stop.is_set():
+            sum(range(2000))
+
+    calls = asyncio.gather(*(call_in_thread(compute) for _ in range(count)))
+    try:
+        have_all_begun, _ = await asyncio.wait([calls], timeout=2 * WAIT_S if injected_bug else 4)
+    finally:
+        stop.set()
+    await calls
+    assert bool(have_all_begun) == injected_bug and len(began) == count
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_calls_finish_although_other_threads_keep_the_interpreter_busy(monkeypatch):
+    monkeypatch.setattr(functions, "_threads", functions._Threads())
+    monkeypatch.setattr(functions, "GIL_WAIT_MAX_S", -1)
+    calls = asyncio.gather(*(call_in_thread(threading.Event().wait, 0.01) for _ in range(30)))
+    await asyncio.wait_for(calls, WAIT_S)
+
+
 ENDLESS = """
 import asyncio, sys, threading, quorate
 
