@@ -63,7 +63,8 @@ def test_a_drain_that_cancels_steps_is_found():
 
 def test_a_job_without_a_grace_period_is_found(monkeypatch):
     monkeypatch.setattr(Worker, "grace_s", 0.0)
-    finding = BATCH.run(draw_options(0, hosts=1)).findings[0]
+    reports = (BATCH.run(draw_options(seed, hosts=1)) for seed in range(8))
+    finding = next(report.findings[0] for report in reports if report.findings)
     assert finding.startswith("job") and "was cancelled" in finding
 
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from tests.hosts.client.cluster_support import connected, scenario
+from tests.hosts.client.cluster_support import connected, scenario, until
 
 pytestmark = pytest.mark.processes
 
@@ -70,3 +70,26 @@ async def test_a_put_with_a_known_id_returns_the_stored_job():
         for key in (None, "k"):
             job = await client.queue("q").put("second", key=key, request_id="r")
             assert (job.status, job.value, job.key) == ("failed", "first", None)
+
+
+@scenario
+async def test_workers_on_a_client_and_a_host_share_a_batch():
+    def start_worker(process, name):
+        async def handle(_):
+            return name
+
+        return asyncio.create_task(process.queue("q").work(handle, concurrency=8, ttl=30))
+
+    async with connected() as (host, client):
+        await host.finalize_upgrade()
+        workers = [start_worker(host, "host"), start_worker(client, "client")]
+
+        def standing_takes():
+            return sum(bool(waiter.host) for waiter in host.machine.jobs.waiters("q", 0).values())
+
+        await until(lambda: standing_takes() == 2)
+        jobs = await client.queue("q").put_many(range(6))
+        assert sorted(await asyncio.gather(*jobs)) == 3 * ["client"] + 3 * ["host"]
+        for worker in workers:
+            worker.cancel()
+        await asyncio.wait(workers)
