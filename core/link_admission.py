@@ -87,17 +87,16 @@ class LinkAdmission:
         if needs_s <= 0:
             return None
         left_s = deadline - now
-        until, spare_s = self._refused.get(flow, (now, 0.0))
-        spare_s = min(spare_s, OVERLOADED_SPARE_RATIO * left_s) if now < until else 0.0
-        if needs_s <= (
-            left_s if flow is None else min(left_s - spare_s, (1 - SPARE_RATIO) * left_s)
-        ):
+        until, reserve_s = self._refused.get(flow, (now, 0.0))
+        reserve_s = reserve_s if now < until else 0.0
+        spare_s = min(max(reserve_s, SPARE_RATIO * left_s), OVERLOADED_SPARE_RATIO * left_s)
+        if needs_s + (0.0 if flow is None else spare_s) <= left_s:
             self._statistics.observe(needs_s)
             return None
         self._statistics.refused += 1
         if flow not in self._refused:
             self._refused = {key: row for key, row in self._refused.items() if now < row[0]}
-        self._refused[flow] = now + SUSTAINED_S, OVERLOADED_SPARE_RATIO * left_s
+        self._refused[flow] = now + SUSTAINED_S, max(reserve_s, OVERLOADED_SPARE_RATIO * left_s)
         return OverloadTimeout(
             f"{self._what} is overloaded: its backlog takes {needs_s:.2f} s, too much of the "
             f"{left_s:.2f} s until the call's deadline, so the call was not started; retry later",

@@ -12,7 +12,7 @@ from quorate.core.admission import SUSTAINED_S
 from quorate.core.errors import NotCommitted, Overloaded, QuorateError
 from quorate.hosts.settings.config import Settings
 
-GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, SLOW_SHARE_MAX = 0.8, 0.9, 0.15
+GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, SLOW_SHARE_MAX = 0.8, 0.9, 0.2
 QUICK_S = 1.0
 BACKLOG_S_MAX = 1.5 * Settings().timeout_s
 """A waiting line may hold the calls that arrive in this time, because they arrive unevenly."""

@@ -67,6 +67,7 @@ class Pool:
         self._waiting: OrderedDict[_Job, asyncio.TimerHandle | None] = OrderedDict()
         """The jobs that wait for a thread, each with the timer that refuses it."""
         self._running = 0
+        self._freed_at = 0.0
         self._counts = {"runs": 0, "refused": 0}
 
     async def run(self, body: Callable[[], Any], user: PoolAgent) -> Any:
@@ -109,6 +110,8 @@ class Pool:
             self._admission.on_empty(self._owner.now())
 
     def _expire(self, job: _Job) -> None:
+        if self._freed_at <= job.ticket.came_at:  # its threads hang, which is not overload
+            return
         self._refuse(job, self._admission.on_expired(job.ticket, self._owner.now()))
         self._remove(job)
 
@@ -133,7 +136,7 @@ class Pool:
     def _end(self, ended: _Job, returned: bool, value: Any) -> None:
         self._running -= 1
         ended.done.set_result((returned, value))
-        now = self._owner.now()
+        now = self._freed_at = self._owner.now()
         self._admission.on_finish(ended.ticket, ended.began, now)
         while self._waiting and self._running < self.concurrency:
             job = next(iter(self._waiting))

@@ -80,9 +80,9 @@ def test_every_refusal_must_say_when_to_retry(checker: Checker) -> None:
 
 
 def test_refusals_must_be_quick_unless_the_caller_retries(checker: Checker) -> None:
-    for call in refused(checker)[-25:]:
+    for call in refused(checker)[-32:]:
         call.ended += 4
-    assert only_violation(checker) == "25 of 156 calls were refused only after 1 s"
+    assert only_violation(checker) == "32 of 156 calls were refused only after 1 s"
     checker.scenario = replace(SCENARIO, retry=3)
     assert not list(checker.violations())
 
