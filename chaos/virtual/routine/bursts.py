@@ -43,12 +43,16 @@ async def send_burst(host: quorate.Host, agent: str, kind: str, names: list[str]
             await _ask_as_client(host, agent, calls)
 
 
+def _skip_audit(*_: object) -> None:
+    return None
+
+
 async def _ask_as_client(host: quorate.Host, agent: str, calls: list[tuple[str, float]]) -> None:
     """Send a client's frames to the host's end of a connection, because there are no sockets."""
-    handler = CallHandler(host, "admin", lambda *_: None)
+    handler = CallHandler(host, "admin", _skip_audit)
     timeout_ms = int(1000 * host.settings.timeout_s)
     for id_, args in enumerate(calls, 1):
-        body = pack(((agent, "serve", encode_call(args, {}, ""), {}, None),), "")
+        body = pack(((agent, "serve", encode_call(args, {}, ""), dict[str, Any](), None),), "")
         request = frames.Request(frames.CALL, id_, timeout_ms, "agents.ask", body)
         handler.on_frame(frames.write(request))
     for _ in calls:
