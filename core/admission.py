@@ -112,7 +112,7 @@ class Admission:
     def on_arrival(self, ticket: Ticket) -> Overloaded | None:
         """Return the error for a call that may not join the line, or None."""
         flow = self._late_flow(ticket, ticket.came_at)
-        if flow is None or ticket.timeout_s >= 2 * flow.timeout_s:  # a patient call may succeed
+        if flow is None or ticket.timeout_s >= 2 * flow.timeout_s:  # it may still succeed
             return None
         if flow.margin_s > flow.timeout_s / 2:  # only the newest of such slow calls can succeed
             return None
@@ -125,7 +125,9 @@ class Admission:
     def on_start(self, ticket: Ticket, now: float) -> Overloaded | None:
         """Return the error for a call whose turn has come too late, or None if it may start."""
         flow = self._late_flow(ticket, now)
-        if ticket.deadline - now < (0.0 if flow is None else flow.margin_s):
+        # A call that has hardly waited always starts, and so corrects an outdated margin.
+        margin_s = 0.0 if flow is None else min(flow.margin_s, MARGIN_RATIO_MAX * ticket.timeout_s)
+        if ticket.deadline - now < margin_s:
             return self.on_expired(ticket, now)
         if flow is not None:
             has_eased = now > flow.kept_out_at + SUSTAINED_S

@@ -36,7 +36,7 @@ background: Final = ContextVar[BackgroundWork | None]("quorate_background", defa
 
 
 def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
-    """Mark the current context as background work, and return the token for `restore_context`.
+    """Mark the current context as background work, and return the token for `end_background`.
 
     Args:
         rng: The source of jitter.
@@ -47,7 +47,7 @@ def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
     return background.set(BackgroundWork(rng, until))
 
 
-def restore_context(token: Token[Any]) -> None:
+def end_background(token: Token[Any]) -> None:
     """Undo a change of `background`."""
     with suppress(ValueError):  # the coroutine is being closed from another context
         background.reset(token)
@@ -79,14 +79,14 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
                     if options["timeout"] <= 0:  # the event loop was busy
                         raise
     finally:
-        restore_context(token)
+        end_background(token)
 
 
 def _may_have_effects(refusal: Overloaded) -> bool:
     return refusal.outcome != "not_applied" or RAISED_IN in vars(refusal)
 
 
-def resent(method: F) -> F:
+def resends_refusals(method: F) -> F:
     """Apply `resend` to a method. The hottest methods call it themselves, to save this frame."""
 
     @wraps(method)

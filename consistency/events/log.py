@@ -18,7 +18,7 @@ from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.levels import PlainLevel, ReadLevel
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
-from quorate.core.background_calls import resent
+from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import Stopped, UsageError
 from quorate.core.group.watch import as_type
 from quorate.core.retry import Retry
@@ -136,7 +136,7 @@ class EventLog:
 
     # --- appending -------------------------------------------------------------------------------
 
-    @resent
+    @resends_refusals
     async def append(
         self,
         event: Any,

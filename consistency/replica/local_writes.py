@@ -121,7 +121,7 @@ class Writer:
         self._batch_bytes = 0
         self._together = 0
         """The number of following updates that must go in the current batch."""
-        self.unsynced_bytes = 0
+        self.unsynced_bytes = self.waiting_updates = 0
         self._sizes: list[tuple[int, int]] = []
         self.written = 0
 
@@ -151,8 +151,12 @@ class Writer:
 
     @property
     def is_behind(self) -> bool:
-        """Whether updates that can wait should do so, and leave room for those of turns."""
-        return self.unsynced_bytes > self.config.unsynced_bytes_max // 2 and not self.log.full
+        """Whether a new update must wait for the disk, or for others that do."""
+        return self.waiting_updates > 0 or not self.has_room()
+
+    def has_room(self) -> bool:
+        """Return whether waiting is over. Half of the limit is for turns, which cannot wait."""
+        return self.unsynced_bytes <= self.config.unsynced_bytes_max // 2 or self.log.full
 
     def _disk_is_behind(self) -> Overloaded:
         return OverloadTimeout(

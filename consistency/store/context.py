@@ -102,6 +102,8 @@ class StoreContext(ReplicaHooks):
         self.silence = OwnerTimeouts(
             group, context.rtt_s, self.notification.notify, self._disk_has_stalled
         )
+        self.disk_line = asyncio.Lock()
+        """Keeps the order of the updates that wait for room on the disk."""
         self._ack_waiters = 0
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
         self.keyring = Keyring(

@@ -33,7 +33,7 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
-from quorate.core.background_calls import background, resend, resent
+from quorate.core.background_calls import background, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
@@ -138,7 +138,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 return await started
         return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
 
-    @resent
+    @resends_refusals
     async def update(
         self,
         key: str,
@@ -177,7 +177,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         wanted = wanted._replace(from_newest=starts_from_newest(start_from))
         return await self._writes.update(key, fn, default, wanted)
 
-    @resent
+    @resends_refusals
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
         """Delete a plain value, or reset a CRDT. Deleting a missing key is not an error.
 
@@ -198,7 +198,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             return await self._writes.put(key, None, self._wanted(key, options))
         return await self.operate(key, state.kind, "reset", [], **options)
 
-    @resent
+    @resends_refusals
     async def cas(
         self,
         key: str,

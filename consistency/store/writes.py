@@ -11,6 +11,8 @@ Invariants:
 
 from __future__ import annotations
 
+import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
@@ -419,6 +421,8 @@ class Writes:
     async def caught_up(self, key: str, past: Past, until: float) -> None:
         """Wait until this host has `past`, so that the update follows the session's history."""
         core, plane = self._core, self._plane
+        if plane.replica.writer.is_behind:  # not later: `update` must read and write in one step
+            await self._wait_for_disk(until)
         if plane.replica.vouching.pending:
             await wait_for_actor(plane, until)
         if not core.covers(past) and not await plane.notification.until(
@@ -435,8 +439,6 @@ class Writes:
         past = wanted.after
         if not wanted.durable:
             await plane.may_be_volatile(wanted.until)
-        if plane.replica.writer.is_behind:
-            await self._wait_for_disk(wanted.until)
         own = plane.replica.actor  # the sequence number implies this actor's earlier updates
         deps = {actor: seq for actor, seq in past.vector.items() if actor != own}
         if past.strong:
@@ -484,10 +486,16 @@ class Writes:
     async def _wait_for_disk(self, until: float) -> None:
         """Wait until this host has room for another unsynced update. Raises `Overloaded`."""
         plane, writer = self._plane, self._plane.replica.writer
-        if not await plane.notification.until(lambda: not writer.is_behind, until):
-            plane.check()
+        writer.waiting_updates += 1
+        try:
+            async with asyncio.timeout(plane.left(until)), plane.disk_line:
+                await plane.notification.until(writer.has_room, math.inf)
+        except TimeoutError:
             text = f"{writer.unsynced_bytes} bytes are waiting for this host's disk; slow down"
-            raise OverloadTimeout(text, retry_after=FULL_RETRY_AFTER_S)
+            raise OverloadTimeout(text, retry_after=FULL_RETRY_AFTER_S) from None
+        finally:
+            writer.waiting_updates -= 1
+        plane.check()
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""

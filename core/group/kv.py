@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Literal, overload
 
 from quorate.core import codec, typed
-from quorate.core.background_calls import background, resend, resent
+from quorate.core.background_calls import background, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values
 from quorate.core.group import txn as dsl
@@ -296,7 +296,7 @@ class KV:
             if not answer[2]:
                 return Deleted(term, index, answer[0], deleted)
 
-    @resent
+    @resends_refusals
     async def cas(
         self,
         key: str,
@@ -392,7 +392,7 @@ class KV:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Receipt: ...
-    @resent
+    @resends_refusals
     async def update(
         self,
         key: str,
@@ -435,7 +435,7 @@ class KV:
         )
         return Receipt(*done[:3])
 
-    @resent
+    @resends_refusals
     async def increment(
         self,
         key: str,
@@ -495,7 +495,7 @@ class KV:
         check_text(key)
         return Numbers(self._group, lambda by, s: self.increment(key, by, timeout=s), block)
 
-    @resent
+    @resends_refusals
     async def txn(
         self,
         *parts: dsl.If | dsl.Then | dsl.Else,

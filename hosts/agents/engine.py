@@ -300,9 +300,7 @@ class AgentEngine:
         """Move this host's agents or finish their work. See `AgentShutdown.run`."""
         if not self._stopped:
             self.parts.activations.is_stopping = True
-            until = self.now() + timeout_s
             await self.shutdown.run(timeout_s, handlers)
-            await self.parts.calls.finder.wait_sent(until)
             await self.parts.ownership.leave(OWNERS_LEAVE_S)
 
     def hurry(self) -> None:

@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging.guaranteed_tells import (
     UNDELIVERED_MAX_S,
     RedeliveryLoop,
 )
-from quorate.hosts.agents.messaging.options import KEPT_HERE, PATIENT
+from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
     Args,
@@ -46,7 +46,7 @@ from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import MESSAGE_BYTES, TELL_KEPT_S, WAITING_BYTES_MAX
+from quorate.hosts.model.message import MESSAGE_BYTES, PATIENT, TELL_KEPT_S, WAITING_BYTES_MAX
 from quorate.hosts.model.signatures import Signature
 
 Call = tuple[str, str, Args, Named, "Named | None"]

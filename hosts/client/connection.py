@@ -133,6 +133,11 @@ class ClusterLink:
                 if self.loop.time() + AGAIN_S >= until or not self._dialler.has_alternatives:
                     raise
                 await asyncio.sleep(AGAIN_S)
+            except Overloaded as refusal:  # a read waits until the host has room for its reply
+                wait_s = refusal.retry_after or timeout_s
+                if changes or isinstance(refusal, Timeout) or self.loop.time() + wait_s >= until:
+                    raise
+                await asyncio.sleep(wait_s)
             except NotCommitted:
                 if changes or not exchange.lost or self.loop.time() >= until:
                     raise

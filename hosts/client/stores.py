@@ -19,7 +19,7 @@ from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core import typed
-from quorate.core.background_calls import resent
+from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import (
     ForgedToken,
     SessionLost,
@@ -157,23 +157,23 @@ class RemoteStore(Store):
 
         return await self._call(carry, options, method, args)
 
-    @resent
+    @resends_refusals
     async def put(self, key: str, value: Any, **options: Any) -> Receipt:
         return await self._change("put", options, key, value)
 
-    @resent
+    @resends_refusals
     async def delete(self, key: str, **options: Any) -> Receipt:
         return await self._change("delete", options, key)
 
-    @resent
+    @resends_refusals
     async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
         return await self._change("cas", options, key, value)
 
-    @resent
+    @resends_refusals
     async def promote(self, key: str, **options: Any) -> Receipt:
         return await self._change("promote", options, key)
 
-    @resent
+    @resends_refusals
     async def operate(
         self, key: str, kind: str, op: str, args: list[Any], **options: Any
     ) -> Receipt:

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import tracing, typed
-from quorate.core.background_calls import resent
+from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
@@ -50,7 +50,7 @@ class RemoteTopic(Topic[Any]):
         self._declared_in = group_changes
         return answer
 
-    @resent
+    @resends_refusals
     async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
         message = (subject, rows.encode_value(self.name, value, self._kind), tracing.capture())
         session, timeout_s = update.pop("session", None), update.pop("timeout", None)

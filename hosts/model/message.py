@@ -20,6 +20,9 @@ MESSAGE_BYTES: Final = 1024
 """What a waiting message is charged in addition to its arguments."""
 TELL_KEPT_S: Final = 30.0
 """A tell that cannot be routed for this long becomes a dead letter."""
+PATIENT: Final = "patient"
+"""The option of a background ask without a timeout. It must start within the default timeout, and
+then has as long again to finish."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 

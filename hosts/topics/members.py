@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from quorate.core import tracing
-from quorate.core.background_calls import begin_background, restore_context
+from quorate.core.background_calls import begin_background, end_background
 from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
@@ -147,7 +147,7 @@ class Member:
                     # In its own task: a failed task group leaves its task marked as cancelling.
                     token = begin_background(self._transport.rng, self.timeout_s)
                     self._handler = start_task(asyncio.get_running_loop(), _call(handle, row))
-                    restore_context(token)
+                    end_background(token)
                     failure = await self._handler
         except (Exception, asyncio.CancelledError) as error:
             if task is not None and task.cancelling():

@@ -116,3 +116,10 @@ def test_an_impatient_caller_keeps_no_other_call_off_a_link():
     link = LinkAdmission("the link", LineStatistics())
     assert link.check(0, "calls", 4, 0.1)
     assert not link.check(0, "calls", 4.5, 5)
+
+
+def test_the_margin_of_slow_calls_does_not_refuse_a_call_that_has_not_waited(line):
+    for now in range(60, 100, 4):
+        line.on_finish(ticket(now - 60, 60), now - 4, now)
+    assert line.on_start(ticket(45, 60), 100)
+    assert line.on_start(ticket(100), 100) is None

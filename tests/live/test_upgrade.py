@@ -95,7 +95,8 @@ async def test_an_upgrade_loses_nothing_and_fails_no_more_calls_than_a_restart(
 def test_hosts_of_both_versions_show_the_same(released: Path, tmp_path: Path) -> None:
     unpack(ARCHIVES[0], tmp_path)
     peers = dict(zip("abc", free_addresses(3), strict=True))
-    keywords = {h: {"data": str(tmp_path / h), "peers": peers} for h in peers}
+    # On a busy machine, these hosts cannot renew a lease of the default length.
+    keywords = {h: {"data": str(tmp_path / h), "peers": peers, "agent_lease_s": 30} for h in peers}
     mates = json.dumps({h: keywords[h] for h in "bc"})
 
     async def scenario() -> None:

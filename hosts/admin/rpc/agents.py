@@ -20,11 +20,12 @@ from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter
-from quorate.hosts.agents.messaging.options import CHECKS, PATIENT
+from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.message import PATIENT
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
 

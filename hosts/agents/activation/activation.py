@@ -49,7 +49,7 @@ from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import WAITING_BYTES_MAX, Message, Sender, Work
+from quorate.hosts.model.message import PATIENT, WAITING_BYTES_MAX, Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import Turn, current_turn
 
@@ -307,7 +307,9 @@ class Activation:
         ticket = ticket_of(message)
         if not message.came_at or ticket.deadline == math.inf or self.paused or not self.holds:
             return None
-        if not self.at_gate and self.last_active <= message.came_at:
+        # Background work can wait for a long turn, if a time limit will end that turn.
+        outlasts_turn = self.turn and self.turn.until and PATIENT in (message.options or ())
+        if not (self.at_gate or self.last_active > message.came_at or outlasts_turn):
             return None
         return self._admission().on_expired(ticket, self.host.now())
 
@@ -1002,9 +1004,10 @@ class Activation:
 
 
 def _limits_mailbox(cls: type[AgentHooks]) -> bool:
-    """Return whether the application has set the capacity, even if to the default value."""
-    owner = next(base for base in cls.__mro__ if "mailbox_messages_max" in vars(base))
-    return owner is not AgentHooks
+    """Return whether the application has asked for the limit, even with default values."""
+    own = [vars(base) for base in cls.__mro__ if base is not AgentHooks]
+    refuses = cls.mailbox_full == "refuse" and any("mailbox_full" in names for names in own)
+    return refuses or any("mailbox_messages_max" in names for names in own)
 
 
 def _never() -> bool:

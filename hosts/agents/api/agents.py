@@ -20,7 +20,7 @@ from typing import (
     overload,
 )
 
-from quorate.core.background_calls import resent
+from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import (
     AgentNotFound,
     ClusterAtCapacity,
@@ -270,7 +270,7 @@ class Agents(PublicApi):
 
     # --- starting ---------------------------------------------------------------------------------
 
-    @resent
+    @resends_refusals
     async def start(
         self,
         cls: type[A] | A | str,

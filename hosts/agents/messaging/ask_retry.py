@@ -17,10 +17,13 @@ from quorate.core.background_calls import background, resend
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
+from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.messaging.cancellation import renewed
-from quorate.hosts.agents.messaging.options import KEPT_HERE, PATIENT
+from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
 from quorate.hosts.agents.state.deduplication import release_name
+from quorate.hosts.model.envelope import decode_call, encode_call
+from quorate.hosts.model.message import PATIENT
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -210,6 +213,8 @@ class AskRetries:
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
+        # The caller may change its arguments before they are sent again.
+        body = encode_call(args, kwargs, method) if kwargs or not are_simple(args) else None
 
         async def attempt(left_s: float | None) -> Any:
             nonlocal first
@@ -219,7 +224,8 @@ class AskRetries:
                     # A repeat of what may have run must not outlast the stored result.
                     is_patient = PATIENT in sent and not call.outcome.may_be_applied
                     again = sent if is_patient else {**sent, "timeout": left_s}
-                    present = self._ask(target, method, args, kwargs, again)
+                    arguments = (args, kwargs) if body is None else decode_call(body)
+                    present = self._ask(target, method, *arguments, again)
                     call.sent = present
                 assert present.future is not None
                 return await present.future

@@ -142,7 +142,8 @@ class DeadLetters:
         if last is None or not self._has_recent_loss():
             return ""
         count = "1 tell was" if self._losses == 1 else f"{self._losses:,} tells were"
-        return f"{count} lost, most recently {last.method} to agent {last.target!r}: {last.why}"
+        latest = f"{last.method} to agent {last.target!r}: {last.why}"
+        return f"{count} lost or failed, most recently {latest}"
 
     def log_losses(self, log: Callable[[str], None]) -> None:
         """Log one line if tells were lost since the last call."""

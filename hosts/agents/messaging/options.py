@@ -16,9 +16,6 @@ REQUEST_ID_BYTES_MAX: Final = 256
 DELIVERIES: Final = ("at_most_once", "at_least_once", "exactly_once")
 KEPT_HERE: Final = ("retry", "delivery")
 """The options that only the caller's host uses."""
-PATIENT: Final = "patient"
-"""The option of a background ask without a timeout. It must start within the default timeout, and
-then has as long again to finish."""
 
 
 def _seconds(value: Any) -> float:

@@ -16,12 +16,11 @@ from quorate.core.histogram import Histogram
 from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.options import PATIENT
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.messaging.send_order import Route
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.message import Message
+from quorate.hosts.model.message import PATIENT, Message
 from quorate.hosts.model.turn import Turn
 
 

@@ -18,8 +18,9 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 FLUSH_TIMEOUT_S: Final = 1.0
-FORWARDED_TIMEOUT_S: Final = 10.0
-"""The limit for a flush that may be travelling behind a large forwarded mailbox."""
+FORWARDED_TIMEOUT_S: Final = 25.0
+"""The limit for a flush that may be travelling behind a large forwarded mailbox. The tells that
+wait for the flush must not expire meanwhile."""
 
 
 class _Flush:
@@ -42,10 +43,10 @@ class Flushes:
         self._waiting: dict[int, _Flush] = {}
         self._token = context.group.rng.getrandbits(40) << 20
 
-    async def ask(self, target: str, host: str, is_patient: Callable[[str], bool]) -> bool:
+    async def ask(self, target: str, host: str, keeps_waiting: Callable[[str], bool]) -> bool:
         """Return whether `host`, and each host that it forwards to, confirmed the flush.
 
-        The wait is extended while `is_patient(host)` is true.
+        The wait is extended while `keeps_waiting(host)` is true.
         """
         context = self._context
         if host != context.host_id and not context.is_up(host):
@@ -62,7 +63,7 @@ class Flushes:
                 await asyncio.wait([flush.waiter], timeout=FLUSH_TIMEOUT_S)
                 if flush.waiter.done():
                     return flush.waiter.result()
-                if not is_patient(host) or context.group.clock.monotonic() >= until:
+                if not keeps_waiting(host) or context.group.clock.monotonic() >= until:
                     return False
         finally:
             self._waiting.pop(token, None)

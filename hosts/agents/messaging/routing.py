@@ -35,7 +35,7 @@ from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import started
-from quorate.hosts.agents.messaging.route_flushes import FORWARDED_TIMEOUT_S, Flushes
+from quorate.hosts.agents.messaging.route_flushes import Flushes
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
@@ -438,14 +438,10 @@ class MessageRouter:
 
     # --- shutdown ---------------------------------------------------------------------------------
 
-    async def wait_sent(self, until: float) -> None:
-        """Let the messages that wait for room on a link leave, such as a forwarded mailbox."""
-        until = min(until, self._clock() + FORWARDED_TIMEOUT_S)
-        while self._clock() < until:
-            is_held = any(hold.full_link for hold in self.holds.values())
-            if not is_held and not any(map(self._outbox.is_busy, self._outbox.congested)):
-                return
-            await asyncio.sleep(CHECK_AGAIN_S)
+    def has_backlog(self) -> bool:
+        """Return whether messages wait for room on a link, such as those of a forwarded mailbox."""
+        is_held = any(hold.full_link for hold in self.holds.values())
+        return is_held or any(map(self._outbox.is_busy, self._outbox.congested))
 
     def stop(self) -> None:
         """Fail all held messages. Safe to call twice."""

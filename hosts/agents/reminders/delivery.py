@@ -14,7 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.background_calls import begin_background, restore_context
+from quorate.core.background_calls import begin_background, end_background
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, TooManyCrashes
 from quorate.core.group.task_set import TaskSet
@@ -305,7 +305,7 @@ class Deliveries:
         try:
             await self._run(delivery, agent)
         finally:
-            restore_context(token)
+            end_background(token)
 
     def _on_done(self, delivery: Delivery, attempt: _Attempt, error: BaseException | None) -> None:
         self._queue.ended(delivery.name)

@@ -13,7 +13,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.background_calls import begin_background, restore_context
+from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import (
     AgentNotFound,
     Cancelled,
@@ -233,7 +233,7 @@ class RunExecution:
         around = working(activation, f"{run.method} run", run.carried, self.id)
         token = begin_background(self._context.group.rng)
         ended = body.start(activation.agent, around)
-        restore_context(token)
+        end_background(token)
         self.on_notification()
         self._watch_replay(body)
         outcome = await shield(ended)

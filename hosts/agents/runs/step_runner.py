@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core import tracing
-from quorate.core.background_calls import begin_background, restore_context
+from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import Cancelled, Fenced, QuorateError, Timeout, Unavailable
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure
@@ -314,7 +314,7 @@ class StepRunner:
                 job.has_returned = stop is not None
             finally:
                 job.stop = None
-                restore_context(token)
+                end_background(token)
             if job.scope is not None and stop is not None:
                 await self.children.wait_sent()  # nothing repeats them once the result is recorded
             if voice.spoke:

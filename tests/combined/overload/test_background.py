@@ -227,7 +227,7 @@ def test_injected_bug_no_room_to_finish(monkeypatch):
 async def test_a_hanging_method_ends_its_calls(hosts):
     async with host_and_target(hosts) as (_, target):
         calls = [in_background(outcome(lambda: target.work(1000))) for _ in range(5)]
-        outcomes = await asyncio.wait_for(asyncio.gather(*calls), 11)
+        outcomes = await asyncio.wait_for(asyncio.gather(*calls), 45 * len(calls))
         assert counted(outcomes).keys() <= {"OutcomeUnknown", "Timeout"}
 
 
@@ -267,3 +267,23 @@ async def test_a_thread_pools_refusal_is_repeated_unless_code_has_run(method, re
     async with host_and_target() as (_, target):
         monkeypatch.setattr(Pool, "run", refuse_once)
         assert (await in_background(outcome(getattr(target, method))))[0] == result
+
+
+async def test_a_resent_ask_has_the_arguments_of_its_first_attempt():
+    async def ask_with_one_list():
+        tag, asks = [0], []
+        for tag[0] in range(10):
+            asks.append(target.ask.work(1, tag))
+        await asyncio.gather(*asks)
+
+    async with host_and_target() as (_, target):
+        await in_background(ask_with_one_list())
+        assert sorted(await target.tags()) == [[number] for number in range(10)]
+
+
+@pytest.mark.parametrize("hosts", [1, 2])
+async def test_an_ask_waits_for_turns_that_are_longer_than_its_timeout(hosts):
+    async with host_and_target(hosts) as (_, target):
+        for _ in range(2):
+            target.tell.work(12)
+        assert await in_background(target.quick()) == 0

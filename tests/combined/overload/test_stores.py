@@ -66,3 +66,23 @@ async def test_updates_wait_for_the_disk_and_a_refused_one_is_not_applied(host, 
     outcomes = await at_once(lambda: store.put(f"key {next(keys)}", VALUE, timeout=0.2), 6)
     stored = [await store.get(f"key {key}", default=None) is not None for key in range(6)]
     assert [name != "Overloaded" for name, _ in outcomes] == stored == [True] * 2 + [False] * 4
+
+
+@pytest.mark.runner(run=on_follower, hosts=1, sync_s=0.02)
+async def test_updates_that_wait_for_the_disk_stay_atomic_and_in_order(host, cluster, /):
+    store = host.store("s", consistency="eventual")
+    await store.put("count", 0)
+    writer = host.runtime.stores.replica.writer
+    writer.config = replace(writer.config, unsynced_bytes_max=200_000)
+
+    async def write_after_the_first_sync():
+        await store.put("first", 1)
+        await store.put("key", "new")
+
+    await asyncio.gather(
+        write_after_the_first_sync(),
+        *(store.put("large", VALUE) for _ in range(3)),
+        *(store.update("count", lambda count: count + 1) for _ in range(20)),
+        store.put("key", "old"),
+    )
+    assert (await store.get("count"), await store.get("key")) == (20, "new")

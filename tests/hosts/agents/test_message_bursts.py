@@ -210,3 +210,14 @@ def test_a_silent_loss_is_noticed(monkeypatch, caplog):
     monkeypatch.setattr(DeadLetters, "log_losses", lambda *_: None)
     with pytest.raises(AssertionError):
         run_test(test_tells_that_a_stop_discards_are_logged, caplog=caplog)
+
+
+@pytest.mark.parametrize("count", [40, 200])
+async def test_a_stop_waits_for_a_slow_link_until_its_limit_and_logs_a_loss(count, caplog):
+    async with started(size=3) as (cluster, recorder):
+        narrow_links(cluster, 300_000)
+        for number in range(count):
+            recorder.tell.add(number, 0, LARGE)
+        await cluster.stop_host("a")
+        await sleep(7)
+    assert ("tells may be lost" in caplog.text) == (len(handled) < count) == (count == 200)

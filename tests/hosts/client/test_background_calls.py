@@ -8,7 +8,6 @@ import quorate
 import quorate.sync
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.agents.messaging import options
 from quorate.hosts.agents.state.deduplication import NAMESPACE
 from quorate.hosts.topics.publisher import Publisher
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until
@@ -53,7 +52,7 @@ async def test_a_plain_handler_of_a_client_resends_its_calls(monkeypatch):
         assert await (await client.queue("jobs").put(1)) == "text"
         worker.cancel()
         assert (len(starts), len(asks), len(publishes)) == (1, 2, 2)
-        assert asks[1][0].options[options.PATIENT]
+        assert asks[1][0].options["patient"]
 
 
 @scenario

@@ -99,3 +99,11 @@ async def test_tells_that_the_host_refuses_reach_the_log_and_health(monkeypatch,
         assert "3 tells were lost" in (await client.health()).text
         signs["never"].set()
     assert "may not have arrived" in caplog.text
+
+
+@scenario
+async def test_reads_wait_for_room_for_their_replies(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.UNSENT_BYTES_MAX", 100_000)
+    async with connected() as (host, client):
+        await host.kv.put("k", value := bytes(20_000))
+        assert await asyncio.gather(*(client.kv.get("k") for _ in range(15))) == [value] * 15
