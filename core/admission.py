@@ -118,7 +118,8 @@ class Admission:
             return None
         if flow.credit < 1:
             flow.kept_out_at = ticket.came_at
-            return self._refusal(ticket, "earlier calls keep running out of time")
+            # A retry within the same deadline would only take the place of a call that has time.
+            return self._refusal("earlier calls keep running out of time", ticket.timeout_s)
         flow.credit -= 1
         return None
 
@@ -141,7 +142,9 @@ class Admission:
         flow.refusing_since = min(flow.refusing_since, now)
         if now >= flow.refusing_since + SUSTAINED_S and flow.credit == math.inf:
             flow.credit, flow.kept_out_at = 1.0, now
-        return self._refusal(ticket, f"it has waited for {now - ticket.came_at:.2f} s")
+        return self._refusal(
+            f"it has waited for {now - ticket.came_at:.2f} s", ticket.timeout_s / 2
+        )
 
     def on_finish(self, ticket: Ticket, began: float, now: float) -> None:
         """Record that a call which started at `began` has ended, or that its caller gave up."""
@@ -185,10 +188,10 @@ class Admission:
     def _forget_old(self, now: float) -> None:
         self.late_flows = {key: flow for key, flow in self.late_flows.items() if now < flow.until}
 
-    def _refusal(self, ticket: Ticket, why: str) -> Overloaded:
+    def _refusal(self, why: str, retry_after_s: float) -> Overloaded:
         self.statistics.refused += 1
         return OverloadTimeout(
             f"{self._what} is overloaded: the call was not started, because {why}; retry later, "
-            f"or allow more than {ticket.timeout_s:.2f} s",
-            retry_after=max(NOTICE_S, ticket.timeout_s / 2),
+            "or raise its timeout",
+            retry_after=max(NOTICE_S, retry_after_s),
         )

@@ -30,6 +30,8 @@ RELEASE_WAIT_S = 2.0
 HOLDER_BYTES_MAX = 128
 WHO_WAIT_S = 0.25
 """How long a rejected client waits to learn who holds the claim."""
+FULL_QUEUE_WAIT_S = 1.0
+"""The shortest wait before a claim tries again to join a full queue."""
 WITHDRAW_WAIT_S = 0.25
 """How long it waits to leave the queue. After that, the outcome of its call is unknown."""
 
@@ -222,6 +224,9 @@ class Claim:
             except asyncio.CancelledError:  # the timeout; other errors know their outcome
                 outcome.may_be_applied = True
                 raise
+            if self._wait and answer == results.QUEUE_FULL:
+                await asyncio.sleep(FULL_QUEUE_WAIT_S * (1 + self._group.rng.random()))
+                continue
             revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
             outcome.may_be_applied = place >= 0
             if token or (place >= 0 and self._wait):

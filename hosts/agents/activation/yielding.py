@@ -77,7 +77,7 @@ class TurnGate:
     """Whether turns of several agents were waiting when this round began."""
 
     def __post_init__(self) -> None:
-        self.admission = Admission("the host of the agent", self.statistics)
+        self.admission = Admission("the host of the agent", self.statistics, is_pipelined=True)
 
     async def enter(self, agent: GatedAgent, at: float, cpu_s: float = 0.0) -> None:
         """Wait until an agent may run its next step.

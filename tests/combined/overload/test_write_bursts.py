@@ -34,3 +34,13 @@ async def test_a_hiccup_of_the_disks_gets_no_write_refused(host, cluster, /):
     set_sync(0.3)
     asyncio.get_running_loop().call_later(3.2, set_sync, 0.001)
     assert counted(await at_once(lambda: host.kv.put("key", VALUE), 400)) == {"ok": 400}
+
+
+@pytest.mark.runner(run=on_follower, bytes_per_s=None)
+async def test_callers_wait_for_room_in_the_queue_of_a_lock(host, cluster, /, monkeypatch):
+    async def hold():
+        async with host.lock("lock", timeout=60):
+            pass
+
+    monkeypatch.setattr("quorate.core.machine.locks.QUEUE_WAITERS_MAX", 3)
+    assert counted(await at_once(hold, 20)) == {"ok": 20}
