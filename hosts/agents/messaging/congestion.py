@@ -11,6 +11,8 @@ from quorate.core.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 
 SMALL_BYTES: Final = 1024
 """A smaller call may use the margin that the others leave."""
+TURN_S: Final = 0.5
+"""The time allowed for a call's turn, whose commit crosses the same busy links."""
 
 
 class LinkBacklog:
@@ -46,5 +48,6 @@ class LinkBacklog:
         self.measure(now)
         needs_s = self.wait_s and self.wait_s + size_bytes * self._speed.byte_s(now)
         is_small = 0 < size_bytes <= SMALL_BYTES
+        needs_s += 0.0 if is_small else min(self.wait_s, TURN_S)
         flow = None if is_small else flow_by_size(method, size_bytes)
         return self._admission.check(now, flow, needs_s, deadline)
