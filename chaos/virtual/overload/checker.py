@@ -14,6 +14,8 @@ from quorate.hosts.settings.config import Settings
 
 GOODPUT_SHARE_MIN, REFUSED_SHARE_MIN, SLOW_SHARE_MAX = 0.8, 0.9, 0.2
 QUICK_S = 1.0
+EVIDENCE_CALLS_MAX = 4
+"""A line learns its margin from calls that finish late, however few calls fail in all."""
 BACKLOG_S_MAX = 1.5 * Settings().timeout_s
 """A waiting line may hold the calls that arrive in this time, because they arrive unevenly."""
 MAY_FAIL = ("burst", "recovery")
@@ -86,7 +88,10 @@ class Checker:
 
     def _refusal_violations(self, failed: list[Call]) -> Iterator[str]:
         refused = [call for call in failed if isinstance(call.error, Overloaded)]
-        if len(refused) < REFUSED_SHARE_MIN * len(failed):
+        if (
+            len(refused) < REFUSED_SHARE_MIN * len(failed)
+            and len(failed) - len(refused) > EVIDENCE_CALLS_MAX
+        ):
             yield f"only {len(refused)} of {len(failed)} failures were Overloaded"
         if bare := [call for call in refused if not getattr(call.error, "retry_after", None)]:
             yield f"{len(bare)} refusals had no retry_after, first {bare[0]}"
