@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from contextvars import ContextVar, Token
 from functools import wraps
 from itertools import count
@@ -19,6 +18,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from quorate.core.errors import Overloaded
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, backoff_s
+from quorate.core.tuples import maker
 
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
@@ -32,6 +32,7 @@ class BackgroundWork(NamedTuple):
     until: float
 
 
+_new_work: Final = maker(BackgroundWork)
 background: Final = ContextVar[BackgroundWork | None]("quorate_background", default=None)
 
 
@@ -44,13 +45,15 @@ def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
             it, because exceeding the limit would use up the attempt, and a refusal does not.
     """
     until = asyncio.get_running_loop().time() + limit_s / 2 if limit_s else math.inf
-    return background.set(BackgroundWork(rng, until))
+    return background.set(_new_work((rng, until)))
 
 
 def end_background(token: Token[Any]) -> None:
     """Undo a change of `background`."""
-    with suppress(ValueError):  # the coroutine is being closed from another context
+    try:
         background.reset(token)
+    except ValueError:  # the coroutine is being closed from another context
+        return
 
 
 async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:

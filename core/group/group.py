@@ -340,8 +340,9 @@ class Group:
             self.submitter.on_applied(index, term, applied)
             if self.elsewhere.waiting:
                 self.elsewhere.on_applied(index, term, applied)
-            machine = self.machine
-            self.subscriptions.on_events(machine.entry_events, machine.revision)
+            if self.subscriptions.waiting or self.subscriptions.tracked:
+                machine = self.machine
+                self.subscriptions.on_events(machine.entry_events, machine.revision)
 
     def on_leader(self, leader: str | None, term: int) -> None:
         self.leader, self.term, self.leads = leader, term, leader == self.host_id

@@ -109,8 +109,8 @@ class Subscriptions:
         self._abandoned: list[RecentChanges] = []
         self._owners: dict[Owner, Subscription] = {}
         self._stopped = False
-        self.waiting = 0
-        """The number of subscriptions."""
+        self.waiting = self.tracked = 0
+        """The numbers of subscriptions and of `RecentChanges`. Without any, no event is needed."""
         self.revision = 0
         """The last revision whose events were dispatched."""
 
@@ -124,6 +124,7 @@ class Subscriptions:
     def track(self, reader: object, place: Place, prefix: str) -> RecentChanges:
         """Record which revisions change a prefix, for as long as `reader` exists."""
         self._remove_abandoned()
+        self.tracked += 1
         changes = RecentChanges((place, prefix), self._revision_now())
         self._places.setdefault(place, PrefixIndex()).add(prefix, changes)
         # A finalizer can run in any thread, or during a dispatch, so it must not change the index.
@@ -133,6 +134,7 @@ class Subscriptions:
     def _remove_abandoned(self) -> None:
         while self._abandoned:
             changes = self._abandoned.pop()
+            self.tracked -= 1
             self._remove(changes, *changes.where)
 
     def of_owner(self, owner: Owner) -> Subscription:
@@ -168,8 +170,9 @@ class Subscriptions:
         """Dispatch the flattened events of an entry that advanced the state to `revision`."""
         self.revision = revision
         places, owners = self._places, self._owners
-        self._remove_abandoned()
-        if not (places or owners) or not self._may_concern_anybody(events):
+        if self._abandoned:
+            self._remove_abandoned()
+        if not self._may_concern_anybody(events):
             return
         for at in range(0, len(events), EVENT_FIELDS):
             _, kind, namespace, key, _, _, _, info = flat = events[at : at + EVENT_FIELDS]
