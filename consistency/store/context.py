@@ -7,6 +7,7 @@ host's event loop.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -24,10 +25,12 @@ from quorate.consistency.store.owner_timeouts import OwnerTimeouts
 from quorate.consistency.store.shadowed_values import ShadowedValues
 from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
+from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
 from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
+from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.prefix_index import PrefixIndex
 from quorate.core.tasks import cancel_and_wait
 
@@ -102,7 +105,7 @@ class StoreContext(ReplicaHooks):
         self.silence = OwnerTimeouts(
             group, context.rtt_s, self.notification.notify, self._disk_has_stalled
         )
-        self.disk_line = asyncio.Lock()
+        self._disk_line = asyncio.Lock()
         """Keeps the order of the updates that wait for room on the disk."""
         self._ack_waiters = 0
         self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
@@ -392,6 +395,20 @@ class StoreContext(ReplicaHooks):
         """Wake waiting calls after this host has applied more of the group's log."""
         self.strong.on_applied()
         self.notification.notify()
+
+    async def wait_for_disk(self, until: float) -> None:
+        """Wait until this host has room for another unsynced update. Raises `Overloaded`."""
+        writer = self.replica.writer
+        writer.waiting_updates += 1
+        try:
+            async with asyncio.timeout(self.left(until)), self._disk_line:
+                await self.notification.until(writer.has_room, math.inf)
+        except TimeoutError:
+            text = f"{writer.unsynced_bytes} bytes are waiting for this host's disk; slow down"
+            raise OverloadTimeout(text, retry_after=FULL_RETRY_AFTER_S) from None
+        finally:
+            writer.waiting_updates -= 1
+        self.check()
 
     async def may_be_volatile(self, until: float) -> None:
         """Record in the data folder that updates may be acknowledged from memory.

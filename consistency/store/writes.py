@@ -11,8 +11,6 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
-import math
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
@@ -30,7 +28,6 @@ from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
 from quorate.core import codec
-from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     NoLeader,
     NoQuorum,
@@ -422,7 +419,7 @@ class Writes:
         """Wait until this host has `past`, so that the update follows the session's history."""
         core, plane = self._core, self._plane
         if plane.replica.writer.is_behind:  # not later: `update` must read and write in one step
-            await self._wait_for_disk(until)
+            await plane.wait_for_disk(until)
         if plane.replica.vouching.pending:
             await wait_for_actor(plane, until)
         if not core.covers(past) and not await plane.notification.until(
@@ -482,20 +479,6 @@ class Writes:
             Past(vector, 0, stamp),
             plane.keyring,
         )
-
-    async def _wait_for_disk(self, until: float) -> None:
-        """Wait until this host has room for another unsynced update. Raises `Overloaded`."""
-        plane, writer = self._plane, self._plane.replica.writer
-        writer.waiting_updates += 1
-        try:
-            async with asyncio.timeout(plane.left(until)), plane.disk_line:
-                await plane.notification.until(writer.has_room, math.inf)
-        except TimeoutError:
-            text = f"{writer.unsynced_bytes} bytes are waiting for this host's disk; slow down"
-            raise OverloadTimeout(text, retry_after=FULL_RETRY_AFTER_S) from None
-        finally:
-            writer.waiting_updates -= 1
-        plane.check()
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
