@@ -152,7 +152,8 @@ class LeaderCheck:
         (term,) = args
         node = self._node
         if node.term == term and node.leader is not None and not node.is_leader:
-            node.on_notice(f"leader {node.leader} answers much later than the other hosts")
+            if node.leader in node.configuration.voters:  # a removed one is silent on purpose
+                node.on_notice(f"leader {node.leader} answers much later than the other hosts")
             self.raft.on_message(node.leader, {"type": "timeout_now", "term": term})
         reply(None)
 
