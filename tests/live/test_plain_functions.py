@@ -160,6 +160,16 @@ async def test_a_thousand_functions_that_wait_run_together(monkeypatch):
     await asyncio.gather(*(call_in_thread(barrier.wait) for _ in range(barrier.parties)))
 
 
+@pytest.fixture
+def default_switch_interval():
+    """The suite shortens the interval, and the event loop then keeps up with many more threads."""
+    tuned_s = sys.getswitchinterval()
+    sys.setswitchinterval(0.005)
+    yield
+    sys.setswitchinterval(tuned_s)
+
+
+@pytest.mark.usefixtures("default_switch_interval")
 @pytest.mark.parametrize("injected_bug", [False, True])
 @pytest.mark.runner(run=asyncio.run)
 async def test_functions_that_compute_wait_for_each_other(monkeypatch, injected_bug):
