@@ -17,6 +17,8 @@ from quorate.core.overload_errors import OverloadTimeout
 SAMPLE_S: Final = 0.05
 """The shortest time over which a throughput is measured."""
 SAMPLES_MAX: Final = 32
+MEMORY_S: Final = 3.0
+"""How long a throughput stays known. A narrow link acknowledges a large batch only this often."""
 OVERLOADED_SPARE_RATIO: Final = 0.5
 """The share of its timeout that a flow leaves to others while it keeps being refused."""
 
@@ -40,7 +42,7 @@ class LinkSpeed:
         if began > self._known_until:
             self._samples.clear()
             self._took_s = self._sent_bytes = self._byte_s = 0.0
-        self._known_until = now + SUSTAINED_S + 2 * (now - began)
+        self._known_until = now + MEMORY_S + 2 * (now - began)
         self._took_s += now - began
         self._sent_bytes += sent_bytes
         if self._took_s < SAMPLE_S or not sent_bytes:

@@ -306,15 +306,15 @@ def never_end(_: object, pending: Pending, now: float) -> None:
 class BlindlyRetryingProposer(Proposer):
     """S9: a retry is a new command: there are no sessions."""
 
-    def take(self, now: float) -> list[Batch]:
-        batches = super().take(now)
+    def take(self, now: float) -> tuple[list[Batch], Ended]:
+        batches, late = super().take(now)
         for batch in batches:
             for pending in batch.members:
                 if pending.sends > 1 and pending.command[0] != 1:
                     del self.inflight[pending.sequence]
                     pending.sequence += 1_000_000
                     self.inflight[pending.sequence] = pending
-        return batches
+        return batches, late
 
 
 QUIET = {"writes_per_s": 0.5, "burst_probability": 0.0}

@@ -190,6 +190,8 @@ class Group:
         except asyncio.CancelledError:
             self.submitter.abandon(pending)
             raise
+        finally:
+            del pending  # it holds the error, whose traceback holds this frame
 
     async def read_point(self, level: str, timeout: float | None) -> Machine:
         """Return the state machine once it can serve a read at this level.

@@ -124,7 +124,8 @@ def fail_soon(future: asyncio.Future[T], refusal: Exception) -> asyncio.Future[T
     A refusal that was raised at once would let a caller that retries in a loop block the event
     loop.
     """
-    future.get_loop().call_soon(_fail, future, refusal)
+    # The frames that raised the refusal refer to it, and such cycles keep the collector busy.
+    future.get_loop().call_soon(_fail, future, refusal.with_traceback(None))
     return future
 
 

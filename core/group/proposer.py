@@ -92,8 +92,6 @@ class Proposer:
     queued_at: float = 0.0
     """When the commands after `answered_sequence` were last known to be waiting for their turn."""
     sent_at: float = 0.0
-    too_late: Ended = field(default_factory=Ended)
-    """The commands that `take` has refused. Its caller ends them, and clears this list."""
     counters: Counters = field(default_factory=Counters)
     backlog: WriteBacklog = field(default_factory=WriteBacklog)
     window: SendWindow = field(init=False)
@@ -103,7 +101,7 @@ class Proposer:
 
     # --- events from callers ---------------------------------------------------------------------
 
-    def add(self, pending: Pending, now: float) -> Ended:
+    def add(self, pending: Pending) -> Ended:
         """Queue a command, and return the commands that had to make room for it.
 
         Raises the error for `closed`, `LimitExceeded` if the command can never fit, or
@@ -184,25 +182,28 @@ class Proposer:
 
     # --- sending ----------------------------------------------------------------------------------
 
-    def take(self, now: float) -> list[Batch]:
-        """Return the batches to send, oldest first: none without a leader or in a backoff."""
+    def take(self, now: float) -> tuple[list[Batch], Ended]:
+        """Return the batches to send, oldest first, and the commands whose turn came too late.
+
+        Nothing is sent without a leader or in a backoff.
+        """
         if self.leader is None or now < self.hold_until or not (self.again or self.waiting):
-            return []
+            return [], []
         session = self._open_session()
         chosen: list[Pending] = []
         if self.again:
             chosen = [self.again[sequence] for sequence in sorted(self.again)]
             self.again.clear()
             self.counters.resent += sum(pending.sends > 0 for pending in chosen)
-        if self.waiting:
-            chosen.extend(self._admit(session, now))
+        admitted, late = self._admit(session, now) if self.waiting else ([], [])
+        chosen += admitted
         for pending in chosen:
             pending.copies += 1
             pending.sends += 1
             pending.sent_at = now
         batches = self._cut(session, chosen)
         self.counters.batches += len(batches)
-        return batches
+        return batches, late
 
     def _cut(self, session: Session, chosen: list[Pending]) -> list[Batch]:
         """Split the commands into batches within the limits.
@@ -227,7 +228,7 @@ class Proposer:
             size_bytes += pending.size_bytes
         return batches
 
-    def _admit(self, session: Session, now: float) -> list[Pending]:
+    def _admit(self, session: Session, now: float) -> tuple[list[Pending], Ended]:
         """Move the commands that fit the window from `waiting` to `inflight`, and number them."""
         limits, backlog = self.limits, self.backlog
         if backlog.is_standing and now >= backlog.reorder_at:
@@ -261,7 +262,7 @@ class Proposer:
             sequence += 1
             admitted.append(pending)
         if late:
-            self.too_late += self._refuse(late)
+            self._refuse(late)
         session.next_sequence = sequence
         self.inflight_bytes += moved_bytes
         if admitted:
@@ -276,7 +277,7 @@ class Proposer:
             for pending in admitted:
                 del self.waiting[pending]
             self.waiting_bytes -= moved_bytes
-        return admitted
+        return admitted, late
 
     def _open_session(self) -> Session:
         """Return the current session, or start one whose opening command is sent first."""

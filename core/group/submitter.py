@@ -98,7 +98,7 @@ class Submitter:
         pending = Pending(
             command, size_bytes + COMMAND_OVERHEAD_BYTES, self.make_future(), deadline, self, now
         )
-        if evicted := self.proposer.add(pending, now):
+        if evicted := self.proposer.add(pending):
             self._end(evicted)
         pending.bucket = self.deadlines.add(deadline, pending)
         if not self._flush_planned:
@@ -184,12 +184,12 @@ class Submitter:
             self.deadlines.wake()
 
     def _send(self, now: float) -> None:
-        for batch in self.proposer.take(now):
+        batches, late = self.proposer.take(now)
+        for batch in batches:
             data = self.encode(batch.session, batch.ack_low, batch.commands())
             self.driver.submit(data, _RefusalCallback(self, batch))
-        if self.proposer.too_late:
-            self._end(self.proposer.too_late)
-            self.proposer.too_late.clear()
+        if late:
+            self._end(late)
 
     def on_refused(self, batch: Batch, refusal: Any) -> None:
         self._end(self.proposer.on_refused(batch, refusal, self.clock.monotonic()))

@@ -5,7 +5,7 @@ renewal and commit would wait behind those bytes. So the sender puts marks into 
 the peer acknowledges like pings, and limits the unacknowledged bytes to what keeps the link busy.
 
 As in BBR, the bandwidth is measured from the spacing of acknowledgements. If either event loop is
-busy, they are read in bursts. The estimate is then too high, and the window limits nothing.
+busy, they are read in bursts. The estimate is then too high, and the window soon limits nothing.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ QUEUEING_S: Final = 0.015
 FAULTY_BYTES_PER_S: Final = 250_000
 """A slower link keeps its queue, so that pings reveal it and its host is relieved of its work."""
 FIRST_WINDOW_BYTES: Final = 64 * 1024
+GROWTH_RATIO: Final = 2
+"""The window grows by at most this multiple of the acknowledged bytes."""
 MARKS_PER_WINDOW: Final = 4
 SPACING_BYTES_MIN, SPACING_BYTES_MAX = 2 * 1024, 64 * 1024
 MARK_INTERVAL_S: Final = 1.0
@@ -98,16 +100,17 @@ class Pacer:
             mark = self._marks.popleft()
         if mark is None:
             return
-        bytes_per_s = (mark.offset - self._acked_bytes) / max(now - self._acked_at, 1e-6)
+        read_bytes = mark.offset - self._acked_bytes
+        bytes_per_s = read_bytes / max(now - self._acked_at, 1e-6)
         self._acked_bytes, self._acked_at = mark.offset, now
         self._latency_s = min(self._latency_s, now - mark.sent_at)
         if mark.is_sample:
             self._samples.append(_Sample(bytes_per_s, now - mark.sent_at, mark.ahead_bytes))
         if len(self._samples) >= SAMPLES_MIN:
-            self._resize()
+            self._resize(read_bytes)
         self.is_blocked = self._sent_bytes - self._acked_bytes >= self.window_bytes
 
-    def _resize(self) -> None:
+    def _resize(self, read_bytes: int) -> None:
         samples = self._samples
         bytes_per_s = median_high(sample.bytes_per_s for sample in samples)
         if len(samples) == SAMPLES_MAX:
@@ -115,6 +118,8 @@ class Pacer:
             unexplained_s = min(s.round_trip_s - s.ahead_bytes / bytes_per_s for s in samples)
             self._latency_s = max(self._latency_s, unexplained_s)
         window_bytes = int(bytes_per_s * (2 * self._latency_s + QUEUEING_S))
+        # As in TCP's slow start, so that one burst of delayed acks cannot flood a slow link.
+        window_bytes = min(window_bytes, self.window_bytes + GROWTH_RATIO * read_bytes)
         if bytes_per_s < FAULTY_BYTES_PER_S:
             window_bytes = max(window_bytes, SOCKET_BYTES)
         self._set_window(max(window_bytes, MARKS_PER_WINDOW * SPACING_BYTES_MIN))

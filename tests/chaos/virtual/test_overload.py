@@ -158,6 +158,14 @@ def test_a_burst_meets_the_targets(work: str, bottleneck: str, seed: int) -> Non
     assert report.counts["failed"] > 50
 
 
+@pytest.mark.parametrize(
+    "seed", [215, 7400052], ids=["a burst behind a large batch", "delayed acknowledgements"]
+)
+def test_a_narrow_link_is_not_flooded(seed: int) -> None:
+    report = TASK.run(TASK.options(seed))
+    assert report.verdict == "held", report.findings
+
+
 @pytest.mark.parametrize("mutant", virtual_mutants("overload"), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_found(mutant: Mutant) -> None:
     task = BatchOptions(("overload",), plant=mutant.name, hosts=1)

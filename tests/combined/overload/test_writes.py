@@ -1,6 +1,7 @@
 """Strong writes beyond the capacity are refused, and harm no other work."""
 
 import asyncio
+import gc
 import math
 from itertools import count
 
@@ -211,3 +212,20 @@ async def test_the_first_publishes_of_a_host_keep_their_order(host, cluster, /):
     await asyncio.gather(*publishes)
     messages = topic.watch(after=0)
     assert [(await anext(messages)).value for _ in range(300)] == list(range(300))
+
+
+def test_refusals_leave_no_work_for_the_garbage_collector():
+    def refusals_in_memory():
+        return sum(issubclass(type(value), quorate.Overloaded) for value in gc.get_objects())
+
+    async def scenario(host, _):
+        before = refusals_in_memory()
+        outcomes = await (await offer(lambda: host.kv.put("key", VALUE), 100, 8))
+        return counted(outcomes)["Overloaded"], refusals_in_memory() - before
+
+    gc.disable()
+    try:
+        refused, retained = on_follower(scenario)
+    finally:
+        gc.enable()
+    assert refused > 400 and retained < 20
