@@ -126,13 +126,16 @@ class Admission:
     def on_start(self, ticket: Ticket, now: float) -> Overloaded | None:
         """Return the error for a call whose turn has come too late, or None if it may start."""
         flow = self._late_flow(ticket, now)
-        # A call that has hardly waited always starts, and so corrects an outdated margin.
-        margin_s = 0.0 if flow is None else min(flow.margin_s, MARGIN_RATIO_MAX * ticket.timeout_s)
-        if ticket.deadline - now < margin_s:
-            return self.on_expired(ticket, now)
         if flow is not None:
-            has_eased = now > flow.kept_out_at + SUSTAINED_S
+            has_eased, margin_s = now > flow.kept_out_at + SUSTAINED_S, flow.margin_s
+            if self._is_pipelined and not has_eased:  # or the line would recover with no slack
+                margin_s += SPARE_RATIO * flow.timeout_s
+            # A call that has hardly waited always starts, and so corrects an outdated margin.
+            if ticket.deadline - now < min(margin_s, MARGIN_RATIO_MAX * ticket.timeout_s):
+                return self.on_expired(ticket, now)
             flow.credit += ARRIVALS_PER_START * (2 if has_eased else 1)
+        elif now > ticket.deadline:
+            return self.on_expired(ticket, now)
         self.statistics.observe(now - ticket.came_at)
         return None
 

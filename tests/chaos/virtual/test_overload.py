@@ -166,6 +166,11 @@ def test_a_narrow_link_is_not_flooded(seed: int) -> None:
     assert report.verdict == "held", report.findings
 
 
+def test_a_line_of_writes_recovers_with_time_to_spare() -> None:
+    report = TASK.run(TASK.options(7500184))
+    assert report.verdict == "held", report.findings
+
+
 @pytest.mark.parametrize("mutant", virtual_mutants("overload"), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_found(mutant: Mutant) -> None:
     task = BatchOptions(("overload",), plant=mutant.name, hosts=1)
