@@ -24,7 +24,7 @@ from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.topics import rows
 
-Work = Callable[..., Awaitable[None]]
+Work = Callable[..., Awaitable[object]]
 BackgroundJob = tuple[Work, tuple[str, ...]]
 Step = tuple[Any, list[Command | rows.Stored]]
 """(the mark after it, what it writes)"""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import heappop, heappush
 from itertools import count, repeat
 from operator import itemgetter
@@ -158,7 +158,7 @@ class Log:
             heappush(self._unsorted, list(entries))
 
     def on_floor(self, floor: int) -> None:
-        if self.busy_readers:
+        if self.busy_readers and self.complete:
             self._advance_readers(floor)
         self.floor = floor
         if self.complete:
@@ -231,16 +231,25 @@ class Logs:
         """Return a topic's index, which is valid until the next `await`. Raises `Stopped`."""
         while True:
             self._background.check()
-            log = self.open.get(topic)
-            if log is None:
-                log = self.open[topic] = Log(self._background, topic, self._packs)
-                self._background.within(SWEEP_S, self._sweep)
+            log = self.open.get(topic) or self._create(topic)
             log.used_at = self._now()
             if not log.complete:
                 log.read_page()
             if log.complete:
                 return log
             await asyncio.sleep(0)
+
+    def _create(self, topic: str) -> Log:
+        log = self.open[topic] = Log(self._background, topic, self._packs)
+        self._background.within(SWEEP_S, self._sweep)
+        return log
+
+    def track(self, topic: str, readers: Iterable[LogReader]) -> None:
+        """Keep a topic's index while the readers exist, to know which drops concern them."""
+        log = self.open.get(topic) or self._create(topic)
+        log.busy_readers.update(readers)
+        if not log.complete:
+            self._background.soon(self.of, topic)
 
     async def with_group(self, topic: str, id_: str) -> tuple[Log, GroupIndex]:
         """Like `of`, and also return the index of a consumer group."""
@@ -260,7 +269,9 @@ class Logs:
         self.open = {
             topic: log
             for topic, log in self.open.items()
-            if log.waiters or now - log.used_at < (UNUSED_S if log.entries else SWEEP_S)
+            if log.waiters
+            or log.busy_readers
+            or now - log.used_at < (UNUSED_S if log.entries else SWEEP_S)
         }
         self.groups = {
             key: index
@@ -274,6 +285,8 @@ class Logs:
     def forget(self) -> None:
         """Drop all indexes and wake their waiters, after a snapshot or at shutdown."""
         logs, self.open, self.groups = self.open, {}, {}
-        for log in logs.values():
+        for topic, log in logs.items():
+            if log.busy_readers and not self._background.stopped:
+                self.track(topic, log.busy_readers)
             for waiter in log.waiters.all():
                 waiter.wake()

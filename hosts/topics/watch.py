@@ -57,6 +57,7 @@ class Reader:
         self._notification = AppliedSignal(background.group.own_loop.create_future)
         self._waiter: Waiter | None = None
         self._count = 0
+        logs.track(topic, [self])
 
     @property
     def cursor(self) -> str:

@@ -8,6 +8,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group import subscriptions
 from quorate.core.machine import watch_history
+from quorate.hosts.topics import message_index
 from quorate.hosts.topics.message_index import Log
 from tests.hosts.host.support import wait
 
@@ -89,3 +90,41 @@ async def test_a_topic_watch_outlasts_the_retention_of_other_subjects(is_injecte
             await anext(lagging)
         with compacted_if(is_injected):
             assert (await anext(quiet)).value == "later"
+
+
+@pytest.mark.parametrize("how", ["busy", "not yet read", "after a snapshot"])
+async def test_a_topic_watch_keeps_the_index_for_as_long_as_it_exists(how, monkeypatch):
+    monkeypatch.setattr(message_index, "UNUSED_S", 2)
+    monkeypatch.setattr(message_index, "SWEEP_S", 1)
+    async with VirtualCluster.local(3) as cluster:
+        await cluster.hosts["a"].kv.put("elected", 1)
+        host = next(host for host in cluster.hosts.values() if not host.group.leads)
+        topic = host.topic("t", messages_max=2)
+        watch = topic.watch("own")
+        if how != "not yet read":
+            await topic.publish("own", "first")
+            await anext(watch)
+        if how == "after a snapshot":
+            host.runtime.topics.on_snapshot_installed()
+        await wait(5)
+        for subject in ("other", "other", "other", "own"):
+            await topic.publish(subject, "later")
+        await wait(3)
+        assert (await anext(watch)).value == "later"
+        del watch
+        await wait(5)
+        assert "t" not in host.runtime.topics.logs.open
+
+
+async def test_a_message_that_is_dropped_while_the_index_loads_is_not_skipped(monkeypatch):
+    async with VirtualCluster.local(3) as cluster:
+        await cluster.hosts["a"].topic("t").publish("own", "missed")
+        await wait(1)
+        follower, _, leader = sorted(cluster.hosts.values(), key=lambda host: host.group.leads)
+        monkeypatch.setattr(follower.runtime.topics.background, "soon", lambda *_: None)
+        watch = follower.topic("t").watch("own", after=0)
+        await leader.topic("t").purge()
+        await leader.topic("t").publish("own", "later")
+        await wait(1)
+        with pytest.raises(quorate.Compacted):
+            await anext(watch)
