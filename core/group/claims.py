@@ -22,7 +22,7 @@ from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
-from quorate.core.retry import OutcomeTracker
+from quorate.core.retry import OutcomeTracker, backoff_s
 from quorate.core.tasks import shield
 
 RELEASE_WAIT_S = 2.0
@@ -30,8 +30,9 @@ RELEASE_WAIT_S = 2.0
 HOLDER_BYTES_MAX = 128
 WHO_WAIT_S = 0.25
 """How long a rejected client waits to learn who holds the claim."""
-FULL_QUEUE_WAIT_S = 1.0
-"""The shortest wait before a claim tries again to join a full queue."""
+BACKOFF_FIRST_S = 1.0
+BACKOFF_MAX_S = 2.0
+"""The longest wait before a claim tries again to join a full queue."""
 WITHDRAW_WAIT_S = 0.25
 """How long it waits to leave the queue. After that, the outcome of its call is unknown."""
 
@@ -218,6 +219,7 @@ class Claim:
         else:
             self._lease = await leases.grant(self._ttl)
         self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
+        refusals = 0
         while True:
             try:
                 _, _, answer = await self._group.propose(self._acquire_command(), 128, None)
@@ -225,7 +227,8 @@ class Claim:
                 outcome.may_be_applied = True
                 raise
             if self._wait and answer == results.QUEUE_FULL:
-                await asyncio.sleep(FULL_QUEUE_WAIT_S * (1 + self._group.rng.random()))
+                refusals, jitter = refusals + 1, self._group.rng.random()
+                await asyncio.sleep(backoff_s(refusals, BACKOFF_FIRST_S, BACKOFF_MAX_S, jitter))
                 continue
             revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
             outcome.may_be_applied = place >= 0
