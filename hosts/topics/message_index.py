@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from heapq import heappop, heappush
 from itertools import count, repeat
 from operator import itemgetter
@@ -231,7 +231,7 @@ class Logs:
         """Return a topic's index, which is valid until the next `await`. Raises `Stopped`."""
         while True:
             self._background.check()
-            log = self.open.get(topic) or self._create(topic)
+            log = self.open.get(topic) or self.track(topic)
             log.used_at = self._now()
             if not log.complete:
                 log.read_page()
@@ -239,17 +239,15 @@ class Logs:
                 return log
             await asyncio.sleep(0)
 
-    def _create(self, topic: str) -> Log:
-        log = self.open[topic] = Log(self._background, topic, self._packs)
-        self._background.within(SWEEP_S, self._sweep)
-        return log
-
-    def track(self, topic: str, readers: Iterable[LogReader]) -> None:
-        """Keep a topic's index while the readers exist, to know which drops concern them."""
-        log = self.open.get(topic) or self._create(topic)
+    def track(self, topic: str, readers: Collection[LogReader] = ()) -> Log:
+        """Open a topic's index. It stays while `readers` exist, to tell if a drop concerns them."""
+        if (log := self.open.get(topic)) is None:
+            log = self.open[topic] = Log(self._background, topic, self._packs)
+            self._background.within(SWEEP_S, self._sweep)
         log.busy_readers.update(readers)
-        if not log.complete:
+        if readers and not log.complete:
             self._background.soon(self.of, topic)
+        return log
 
     async def with_group(self, topic: str, id_: str) -> tuple[Log, GroupIndex]:
         """Like `of`, and also return the index of a consumer group."""
@@ -266,13 +264,10 @@ class Logs:
 
     async def _sweep(self) -> None:
         now, machine = self._now(), self._background.group.machine
-        self.open = {
-            topic: log
-            for topic, log in self.open.items()
-            if log.waiters
-            or log.busy_readers
-            or now - log.used_at < (UNUSED_S if log.entries else SWEEP_S)
-        }
+        for topic, log in list(self.open.items()):
+            is_recent = now - log.used_at < (UNUSED_S if log.entries else SWEEP_S)
+            if not (is_recent or log.waiters or log.busy_readers):
+                del self.open[topic]
         self.groups = {
             key: index
             for key, index in self.groups.items()
