@@ -212,7 +212,7 @@ class JobApplier:
         table = self._table
         revision, queue = table.begin(), table.open(name, now_ms)
         lost = self._report(queue, reports, now_ms)
-        taken = [] if take is None else self._take(queue, Take(*take), now_ms, *host)
+        taken = [] if take is None else self._take(queue, Take(*take), now_ms, len(reports), *host)
         table.end()
         if (size_bytes := sum(map(len, taken))) > UNCOUNTED_RESULT_BYTES_MAX:
             self._fx.carried_bytes += size_bytes
@@ -234,7 +234,9 @@ class JobApplier:
                 lost.append(position)
         return lost
 
-    def _take(self, queue: Queue, take: Take, now_ms: int, host: str = "") -> list[str]:
+    def _take(
+        self, queue: Queue, take: Take, now_ms: int, reported: int, host: str = ""
+    ) -> list[str]:
         table = self._table
         if host and take.taker not in table.barred:  # a late copy does not know the newer offers
             self._end_offer(queue, take, now_ms)
@@ -253,7 +255,8 @@ class JobApplier:
             return [take.id] if job and self._take_named(queue, job, take, now_ms) else []
         stage, taken, missed = queue.stage(take.stage), list[str](), 0
         count = take.count
-        is_shared = take.waiter in stage.waiters and table.version() >= SHARED_BATCH_VERSION
+        # A process that reports several jobs is busy. Smaller takes would only multiply commands.
+        is_idle = reported <= 1 and take.waiter in stage.waiters
         counts_by_key = queue.rules.key_limit > 0 and table.version() >= KEY_ORDER_VERSION
         while len(taken) < count and missed < JOBS_SWEPT_MAX:
             if (next_id := queue.pick(stage, counts_by_key=counts_by_key)) is None:
@@ -261,7 +264,7 @@ class JobApplier:
             id_ = next_id.decode()
             job = table.find(queue, id_)
             assert job is not None  # a job and its index rows are written together
-            if is_shared and not taken:
+            if is_idle and not taken and table.version() >= SHARED_BATCH_VERSION:
                 queue.settle()
                 count = min(count, stage.share_of(take.waiter, job[0].revision))
             if self._start(queue, id_, job, take, now_ms):

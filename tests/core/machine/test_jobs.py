@@ -401,3 +401,16 @@ def test_a_tick_records_the_version_for_ever() -> None:
     assert harness.do((ops.TICK, 1, 1, NOW, 0, "7")) == MALFORMED
     harness.restart()
     assert harness.machine.log_version == 6
+
+
+@pytest.mark.parametrize(("finished", "expected"), [("", 3), ("a", 3), ("ab", 6)])
+def test_a_take_with_several_reports_is_not_cut_to_a_share(finished: str, expected: int) -> None:
+    harness = MachineHarness()
+    harness.do(commands.tick(1, 1, NOW, 0, commands.SHARED_BATCH_VERSION))
+    put(harness, "ab")
+    assert take(harness, 8, waiter=1) == ["a", "b"]
+    assert take(harness, 8, waiter=2) == []
+    put(harness, names("new", 6))
+    reports = [(id_, harness.machine.jobs.row("q", id_).token, "done", b"r") for id_ in finished]
+    request = jc.Take(0, 6, 500, next(_takers), waiter=1)
+    assert len(harness.do(jc.exchange("q", NOW, reports, request))[2]) == expected
