@@ -40,6 +40,7 @@ from quorate.hosts.agents.messaging.proxy_types import (
 )
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.client.connection import log
+from quorate.hosts.client.frames import PATIENT_OPTION
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.transport import RemoteTransport
@@ -179,7 +180,7 @@ class RemoteCalls:
         )
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
         if travel.pop(PATIENT, False):
-            travel[STREAM] = 0  # earlier releases refuse new options, but ignore this one in an ask
+            travel[PATIENT_OPTION] = 0
         if known.timeout_s:
             travel["method_s"] = known.timeout_s
         body = encode_call(args, kwargs, method)

@@ -112,6 +112,8 @@ class AgentClass:
     former_kinds: tuple[str, ...] = ()
     renamed: dict[str, str] = field(default_factory=dict[str, str])
     """Former name -> current name, of private methods too."""
+    limits_mailbox: bool = False
+    """Whether the application has asked for the mailbox's limit, even with default values."""
 
     @property
     def kinds(self) -> tuple[str, ...]:
@@ -350,6 +352,9 @@ def inspect_class(cls: object, base: AgentBaseTypes) -> AgentClass:
         found.methods.update(dict.fromkeys(method.former_names, method))
         if declared or streams:
             found.terms[name] = method
+    own_names = {name for owner in cls.__mro__ if owner is not AgentHooks for name in vars(owner)}
+    refuses = cls.mailbox_full == "refuse" and "mailbox_full" in own_names
+    found.limits_mailbox = refuses or "mailbox_messages_max" in own_names
     found.overrides = frozenset(
         name
         for name in hooks

@@ -60,6 +60,9 @@ RUN_SHIFT: Final = 32
 """A message number has a counter in this many bits, and its sending process above them."""
 SENDER_IS_OVER: Final = -1
 """Replaces the epoch in RETURNED if the receiver considers the sender's activation ended."""
+MAILBOX_IS_FULL: Final = -2
+"""Replaces the epoch in MOVED if the ask must wait on its sender's host. Earlier releases ignore
+it, and also send the ask again."""
 
 SINCE_2: Final = frozenset(("on_cancel", "request_id", "stream"))
 """Options of ASK and TELL that hosts of the first release would ignore: see `AgentHosts.speaks`."""

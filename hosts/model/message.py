@@ -57,7 +57,6 @@ class Message:
         "args",
         "body",
         "came_at",
-        "cancel_notice",
         "chain",
         "deadline",
         "degraded",
@@ -69,6 +68,7 @@ class Message:
         "kwargs",
         "level",
         "method",
+        "notice",
         "on_end",
         "options",
         "origin",
@@ -110,8 +110,8 @@ class Message:
         """The number under which `origin` waits for the answer."""
         self.came_at = 0.0
         """When it reached the mailbox (monotonic)."""
-        self.cancel_notice: Callable[[], None] | None = None
-        """Must be called when it leaves the mailbox: see `RefusalNotice`."""
+        self.notice: tuple[object, dict[Any, None]] | None = None
+        """The mailbox's refusal notice for it, and the bucket of deadlines that holds that."""
         self.timing: Timing | None = None
         """The statistics in which its outcome is recorded."""
         self.hops = 0

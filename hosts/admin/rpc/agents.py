@@ -22,6 +22,7 @@ from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter
 from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
+from quorate.hosts.client.frames import PATIENT_OPTION
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.generators import STREAM
@@ -107,7 +108,7 @@ def opened(
 
 async def ask(call: Call, message: Message) -> tuple[Any, bool]:
     name, method, args, kwargs, options = opened(call, message)
-    if options.pop(STREAM, None) is not None:  # see `RemoteCalls._send`
+    if options.pop(PATIENT_OPTION, None) is not None:
         options[PATIENT] = True
     if "timeout" in options:
         options["timeout"] = call.left_s

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -46,6 +47,8 @@ SPARE_RATIO: Final = 1.1
 """Headroom for pulses and keepalives, which a client does not count towards its limits."""
 UNSENT_BYTES_MAX: Final = 64 << 20
 """Above this, only short frames are sent. At twice this size, the client is disconnected."""
+DEFERRED_BYTES_MAX: Final = 1 << 30
+"""The limit on the answers to writes that wait for room. A read is repeated instead."""
 SHORT_BYTES: Final = 1024
 FRAME_BYTES: Final = 128
 """The overhead that is counted for each queued frame."""
@@ -70,12 +73,14 @@ class CallHandler:
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
         """(whether the frame waits its turn, its number, the frame)"""
+        self._deferred: deque[tuple[float, frames.Request, bytes]] = deque()
+        """(until when it waits, its call, the frame) of each answer that waits for room."""
         self._frame_taken = AppliedSignal(host.runtime.group.own_loop.create_future)
         self._frame_numbers = count()
         self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
         self._now = host.runtime.group.clock.monotonic
         self._sending_since, self._sending_bytes = self._now(), 0
-        self._open_bytes = self._unsent_bytes = 0
+        self._open_bytes = self._unsent_bytes = self._deferred_bytes = 0
         self._changing: set[asyncio.Task[Any]] = set()
         self._route: list[Any] | None = None
         self._addresses: list[bytes] | None = None
@@ -104,6 +109,13 @@ class CallHandler:
         self._frame_taken.notify()
         self._sending_since, self._sending_bytes = self._now(), len(data) + FRAME_BYTES
         self._unsent_bytes -= self._sending_bytes
+        while self._deferred and self._unsent_bytes <= UNSENT_BYTES_MAX:
+            until, request, answer = self._deferred.popleft()
+            self._deferred_bytes -= len(answer)
+            if self._now() < until:
+                self._queue(answer)
+            else:
+                self._send(frames.DROPPED, request, None)
         return data
 
     def announce(self) -> None:
@@ -167,7 +179,8 @@ class CallHandler:
                 ),
             )
             return
-        if refusal := self._backlog.admit(request, self._unsent_bytes, self._now()):
+        waiting_bytes = self._unsent_bytes + self._deferred_bytes
+        if refusal := self._backlog.admit(request, waiting_bytes, self._now()):
             self._send(frames.ERROR, request, refusal, is_urgent=True)
             return
         send_piece = partial(self._send, frames.PIECE, request)
@@ -232,7 +245,9 @@ class CallHandler:
         """Queue a frame and return its body size, or raise the error to send instead."""
         try:
             body = pack(value, f"the answer to {request.name}", is_for_old_client=self.is_old)
-            if self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always:
+            waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
+            may_wait = waits and kind != frames.PIECE and _changes(request)
+            if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):
                 raise Overloaded(
                     f"{self._unsent_bytes} bytes of responses are waiting for this client",
                     retry_after=FULL_RETRY_AFTER_S,
@@ -246,7 +261,12 @@ class CallHandler:
         reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
         if kind == frames.ANSWER and len(body) > SHORT_BYTES:
             self._backlog.on_large_reply(request.name, len(body))
-        self._queue(frames.write(reply), is_urgent=is_urgent)
+        data = frames.write(reply)
+        if waits:
+            self._deferred.append((self._now() + request.amount / 1000, request, data))
+            self._deferred_bytes += len(data)
+        else:
+            self._queue(data, is_urgent=is_urgent)
         return len(body)
 
     def _queue(self, data: bytes, *, is_urgent: bool = False) -> None:

@@ -11,20 +11,16 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-import math
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
     CircularAsk,
     CorruptStorage,
     Fenced,
-    MailboxFull,
     OutcomeUnknown,
     Partitioned,
     QuorateError,
@@ -35,10 +31,9 @@ from quorate.core.errors import (
 from quorate.core.tasks import start_task
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
-from quorate.hosts.agents.activation.admission import STANDING_S, RefusalNotice, ticket_of
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
-from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox
+from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.model.classes import AgentClass, Method
@@ -49,7 +44,7 @@ from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import PATIENT, WAITING_BYTES_MAX, Message, Sender, Work
+from quorate.hosts.model.message import Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import Turn, current_turn
 
@@ -58,35 +53,26 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Crashes, Guard
     from quorate.hosts.agents.state.agent_state import AgentState
     from quorate.hosts.model.activation_protocol import ActivationProtocol
-    from quorate.hosts.model.context import AgentContext
 
 WAIT_S: Final = 5.0
 COMMIT_TIMEOUT_S: Final = 5.0
-RECOUNT_S: Final = 2.0
-"""The shortest time between two scans of a full mailbox."""
 LOOP_ENDS_S: Final = 0.5
 """The delay before a cancelled hook counts as failed, in case the event loop is shutting down."""
 TAKES: Final = (Status.STARTING, Status.ACTIVE, Status.MIGRATING)
 """Statuses in which messages are put into the mailbox."""
 OVER: Final = (Status.STOPPING, Status.GONE)
-EMPTY: Final[deque[Message]] = deque(maxlen=0)
-"""A shared empty mailbox for idle agents, because even an empty deque takes 760 bytes."""
 
 
-class ActivationHost(Protocol):
+class ActivationHost(MailboxHost, Protocol):
     """The services that an activation needs from its host."""
 
-    context: AgentContext
-    pace: TurnGate
     pools: Pools
     crashes: Crashes
-    mailboxes: LineStatistics
     running: dict[Activation, None]
     """The activations that are currently running an exclusive turn."""
     services: Any
     """The services that agents themselves can call: see `api/agent.py`."""
 
-    def now(self) -> float: ...
     def may_act(self) -> bool:
         """Whether the host may act for its agents now."""
         ...
@@ -113,9 +99,6 @@ class ActivationHost(Protocol):
         ...
 
     def on_corrupt(self, activation: Activation, error: QuorateError, /) -> None: ...
-    def on_asked(self, activation: Activation, message: Message, /) -> bool:
-        """Apply the options of an ask or of its method. Returns False if that answered the ask."""
-        ...
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -162,10 +145,6 @@ class Activation:
     """The place of its latest task in the gate's queue, in cycles."""
     cpu_s: float = 0.0
     """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
-    _backlog: Admission | None = None
-    _overflow_bytes: int = 0
-    """The size of the messages beyond `queue_max`. It includes withdrawn ones until a recount."""
-    _recount_at: float = 0.0
     _pump: asyncio.Task[None] | None = None
     _wake: asyncio.Future[None] | None = None
     _still: asyncio.Future[None] | None = None
@@ -177,8 +156,7 @@ class Activation:
     epoch: int = field(init=False)
     agent: AgentHooks = field(init=False)
     fence: Fence = field(init=False)
-    queue: deque[Message] = field(init=False)
-    queue_max: int = field(init=False)
+    mailbox: Mailbox = field(init=False)
     brought_up: asyncio.Future[None] = field(init=False)
     """Resolves when the agent is ready for turns, or fails with the activation error."""
     last_active: float = field(init=False)
@@ -194,8 +172,7 @@ class Activation:
         self.agent = self.cls.cls.__new__(self.cls.cls)
         self.agent._activation = self  # pyright: ignore[reportPrivateUsage]
         self.fence = Fence(self)
-        self.queue = EMPTY
-        self.queue_max = self.cls.cls.mailbox_messages_max
+        self.mailbox = Mailbox(self)
         self.brought_up = self.host.context.loop.create_future()
         self.last_active = self.host.now()
         self._may_act = self.host.may_act
@@ -227,9 +204,14 @@ class Activation:
         return meta_of(self.record.meta)
 
     @property
+    def queue(self) -> Collection[Message]:
+        """The messages in the mailbox, in the order of their arrival."""
+        return self.mailbox.queue
+
+    @property
     def idle(self) -> bool:
         """Whether no turn is running and the mailbox is empty."""
-        return self.turn is None and not self.queue and not self.shared_turns
+        return self.turn is None and not self.mailbox.queue and not self.shared_turns
 
     def become(self, happening: LifecycleEvent) -> None:
         """Change the status. All status changes go through this method."""
@@ -247,101 +229,21 @@ class Activation:
     def accept(self, message: Message) -> None:
         """Put a message into the mailbox, or fail an ask that overload keeps out.
 
-        Raises `MailboxFull`, `CircularAsk`, `Fenced`.
+        Raises `CircularAsk`, `Fenced`, or an error of `Mailbox.put`.
         """
         if self.status not in TAKES:
             raise Fenced(f"agent {self.name!r} is {self.status.value} on this host")
         message.came_at = self.host.now()
         if message.chain and self.name in message.chain and self._reenter(message):
             return
-        overflows = len(self.queue) >= self.queue_max
-        if overflows and message.kind != "call":
-            self._overflow(message)
-        has_terms = message.options or self.cls.terms
-        if has_terms and message.kind == "ask" and not self.host.on_asked(self, message):
+        if not self.mailbox.put(message):
             return
-        if self.queue and (self._backlog or self._pace.is_saturated) and not self._admit(message):
-            return
-        if message.origin is not None and (self.queue or self.turn or self._pace.closed):
-            self._plan_notice(message)
-        if self.queue is EMPTY:
-            self.queue = deque[Message]()
-        has_priority = message.options is not None and "priority" in message.options
-        if has_priority and not isinstance(self.queue, PriorityMailbox):
-            self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty
-        self.queue.append(message)
-        if overflows:
-            self._overflow_bytes += message.size_bytes()
         if self._arrivals is not None:
             self._arrivals.append(message)
             _wake_up(self._still)
         wake = self._wake
         if wake is not None and not wake.done():
             wake.set_result(None)
-
-    def _admission(self) -> Admission:
-        if self._pace.is_saturated and not 0 < self.cpu_s < ASK_S:  # short turns hardly wait for it
-            return self._pace.admission
-        if self._backlog is None:
-            self._backlog = Admission(f"agent {self.name!r}", self.host.mailboxes)
-        return self._backlog
-
-    def _admit(self, message: Message) -> bool:
-        """Fail an ask that may not join the mailbox, or return True."""
-        if refusal := self._admission().on_arrival(ticket_of(message)):
-            message.fail(refusal)
-        return refusal is None
-
-    def _plan_notice(self, message: Message) -> None:
-        if (notice_at := ticket_of(message).notice_at) < math.inf:
-            deadlines = self.host.context.group.deadlines
-            message.cancel_notice = RefusalNotice(
-                message, self.refusal_of, deadlines, notice_at
-            ).cancel
-
-    def refusal_of(self, message: Message) -> QuorateError | None:
-        """Return the error for an ask that has not started in time, if other turns are the cause.
-
-        If no turn has ended meanwhile, the agent hangs, which the caller's breaker must notice.
-        """
-        ticket = ticket_of(message)
-        if not message.came_at or ticket.deadline == math.inf or self.paused or not self.holds:
-            return None
-        # Background work can wait for a long turn, if a time limit will end that turn.
-        outlasts_turn = self.turn and self.turn.until and PATIENT in (message.options or ())
-        if not (self.at_gate or self.last_active > message.came_at or outlasts_turn):
-            return None
-        return self._admission().on_expired(ticket, self.host.now())
-
-    def _overflow(self, message: Message) -> None:
-        """Let a message wait beyond `queue_max`, or raise `MailboxFull`."""
-        cls, is_ask = self.cls.cls, message.kind == "ask"
-        if _limits_mailbox(cls) and not (is_ask and cls.mailbox_full == "wait"):
-            raise self._refuse(f"mailbox_messages_max is {self.queue_max}")
-        if self._overflow_bytes >= WAITING_BYTES_MAX and message.came_at >= self._recount_at:
-            self._recount(message.came_at)
-        # An ask of this host would take the same memory if it waited anywhere else.
-        if self._overflow_bytes >= WAITING_BYTES_MAX and not (is_ask and message.origin is None):
-            raise self._refuse(f"with over {WAITING_BYTES_MAX} bytes")
-
-    def _recount(self, now: float) -> None:
-        """Free the room of the asks whose callers have given up."""
-        self._recount_at = now + RECOUNT_S
-        waiting = [m for m in list(self.queue) if not (m.ended or self._is_late(m, now))]
-        self.queue.clear()
-        self._overflow_bytes = 0
-        for message in waiting:
-            if len(self.queue) >= self.queue_max:
-                self._overflow_bytes += message.size_bytes()
-            self.queue.append(message)
-
-    def _refuse(self, limit: str) -> MailboxFull:
-        self.host.mailboxes.refused += 1
-        return MailboxFull(
-            f"the mailbox of agent {self.name!r} is full ({len(self.queue)} messages waiting, "
-            f"{limit}); retry later",
-            retry_after=FULL_RETRY_AFTER_S,
-        )
 
     def _reenter(self, message: Message) -> bool:
         """Handle an ask that returned to an agent in its own call chain.
@@ -371,9 +273,7 @@ class Activation:
 
     def overtake(self, message: Message) -> None:
         """Start a waiting ask for which `may_overtake` is true."""
-        self.queue.remove(message)
-        if message.cancel_notice is not None:
-            message.cancel_notice()
+        self.mailbox.remove(message)
         self._begin_shared(message, self.cls.methods[message.method])
 
     def post(
@@ -447,16 +347,11 @@ class Activation:
 
     async def _work(self) -> None:
         """Handle the messages in the mailbox, one at a time."""
-        host, now, pace = self.host, self.host.now, self._pace
+        host, now, pace, mailbox = self.host, self.host.now, self._pace, self.mailbox
         entered, batch_s = False, 0.0
         while self.status not in OVER:  # a turn may have swallowed the cancellation
-            queue = self.queue
-            if not queue or self.paused or not self.holds:
-                if not queue:
-                    queue = self.queue = EMPTY
-                if self._backlog is not None:
-                    self._backlog.on_empty(now())
-                    self._backlog = self._backlog if self._backlog.late_flows else None
+            if not mailbox.queue or self.paused or not self.holds:
+                mailbox.on_idle()
                 self._wake = host.context.loop.create_future()
                 await self._wake
                 self._wake = None
@@ -466,18 +361,9 @@ class Activation:
                 await pace.enter(self, at)
                 entered = True
                 continue
-            message = queue.popleft()
-            if message.cancel_notice is not None:
-                message.cancel_notice()
-            if self._overflow_bytes:
-                self._overflow_bytes = max(0, self._overflow_bytes - message.size_bytes())
+            message = mailbox.pop(at)
             method = None if message.work is not None else self.cls.methods.get(message.method)
-            has_backlog = self._backlog is not None or at - message.came_at > STANDING_S
-            if (
-                message.ended
-                or self._is_late(message, at)
-                or (has_backlog and self._sheds(message, at))
-            ):
+            if message.ended:
                 if method is not None and method.durable is None:
                     method.timing.add(at - message.came_at, False)
                 continue
@@ -491,7 +377,7 @@ class Activation:
             if method is not None and method.shared:
                 self._begin_shared(message, method)
                 batch_s += self.cpu_s or ASK_S
-                if queue and batch_s > ROUND_S:  # only calls in the mailbox can still be refused
+                if mailbox.queue and batch_s > ROUND_S:  # only waiting calls can still be refused
                     batch_s = 0.0
                     await asyncio.sleep(min(self.cpu_s or ASK_S, ROUND_S))
                     if not pace.closed:  # these calls wait instead of computing
@@ -503,20 +389,6 @@ class Activation:
                 return
             if self.throttle_s:
                 await asyncio.sleep(self.throttle_s)
-
-    def _sheds(self, message: Message, at: float) -> bool:
-        """Fail an ask whose turn has come too late, and return whether it has ended."""
-        if refusal := self._admission().on_start(ticket_of(message), at):
-            message.fail(refusal)
-        return message.ended
-
-    def _is_late(self, message: Message, at: float) -> bool:
-        """Fail a remote ask whose deadline has passed, and return whether it had."""
-        if message.origin is None or at <= message.deadline or message.kind == "tell":
-            return False
-        text = f"agent {self.name!r}, {message.method}: the call was not started by its deadline"
-        message.fail(self.refusal_of(message) or Timeout(text))
-        return True
 
     async def _come_up(self, guard: Guard | None) -> None:
         """Open the state, and run the hooks that precede the first message."""
@@ -636,8 +508,8 @@ class Activation:
         if at > pace.until and pace.asked:
             pace.closed = True
         self.busy_s += at - began
-        if self._backlog or pace.is_saturated:
-            self._admission().on_finish(ticket_of(message), began, at)
+        if self.mailbox.backlog or pace.is_saturated:
+            self.mailbox.admission().on_finish(ticket_of(message), began, at)
         if message.timing is not None:
             message.timing.add(at - message.came_at, ok)
         self._end(message, ok, value)
@@ -783,7 +655,7 @@ class Activation:
             if at > pace.ask_at or pace.closed or self.at_gate:
                 await pace.enter(self, at)
                 at = now()
-            if message.ended or self._is_late(message, at):
+            if message.ended or self.mailbox.expire(message, at):
                 return
             turn.started_at = at
             run = self._run if message.options is None and not in_use() else self._run_seen
@@ -807,8 +679,8 @@ class Activation:
             if message.shared_turn is turn:  # otherwise it was rerouted to a later activation
                 message.shared_turn = None
             at = self.last_active = now()
-            if self._backlog or pace.is_saturated:
-                self._admission().on_finish(ticket_of(message), began, at)
+            if self.mailbox.backlog or pace.is_saturated:
+                self.mailbox.admission().on_finish(ticket_of(message), began, at)
             if message.timing is not None:
                 message.timing.add(at - message.came_at, ok)
             if at > pace.until and pace.asked:
@@ -940,15 +812,6 @@ class Activation:
         self.paused = False
         self.nudge()
 
-    def take_queue(self) -> list[Message]:
-        """Remove and return the messages that have not started, in order."""
-        taken = [message for message in self.queue if not message.ended]
-        self.queue.clear()
-        for message in taken:
-            if message.cancel_notice is not None:
-                message.cancel_notice()
-        return taken
-
     def drop(self, happening: LifecycleEvent | None) -> list[Message]:
         """End the activation immediately, without hooks. Returns the messages not yet started."""
         if happening is not None and self.status is not Status.GONE:
@@ -970,7 +833,7 @@ class Activation:
             self.brought_up.exception()  # mark it as retrieved, in case nobody awaits it
         if hasattr(self, "state"):
             self.state.close()
-        return waiting + self.take_queue()
+        return waiting + self.mailbox.take_all()
 
     async def wait_ended(self) -> None:
         """After `drop`, wait until all tasks of the activation have ended."""
@@ -1001,13 +864,6 @@ class Activation:
             "degraded": self.degraded,
             "paused": self.paused,
         }
-
-
-def _limits_mailbox(cls: type[AgentHooks]) -> bool:
-    """Return whether the application has asked for the limit, even with default values."""
-    own = [vars(base) for base in cls.__mro__ if base is not AgentHooks]
-    refuses = cls.mailbox_full == "refuse" and any("mailbox_full" in names for names in own)
-    return refuses or any("mailbox_messages_max" in names for names in own)
 
 
 def _never() -> bool:

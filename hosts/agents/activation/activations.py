@@ -326,7 +326,7 @@ class Activations:
         """
         activation.become(LifecycleEvent.STOPS)
         if not activation.anonymous:
-            self.send_back(activation.name, activation.take_queue())
+            self.send_back(activation.name, activation.mailbox.take_all())
         self._spawn(self._stop_binding(activation, reason))
 
     def lose(self, activation: Activation, happening: LifecycleEvent = LifecycleEvent.LOST) -> None:

@@ -18,7 +18,7 @@ from typing import Any, Final, Protocol
 
 from quorate.core.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
-from quorate.hosts.agents.activation.admission import ticket_of
+from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.model.blocking import THREADS, PoolOptions
 from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.turn import current_turn

@@ -37,7 +37,7 @@ ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 
 
 def is_repeated(options: dict[str, Any]) -> bool:
-    """Return whether an ask with these options is retried. `retry=None` only resends refusals."""
+    """Return whether an ask with these options is retried, or has `RESEND_REFUSALS`."""
     return "retry" in options or options.get("delivery", "at_most_once") != "at_most_once"
 
 

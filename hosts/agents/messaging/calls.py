@@ -25,7 +25,7 @@ from quorate.core.errors import (
 )
 from quorate.core.histogram import Histogram
 from quorate.core.tracing import along, in_use
-from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks, nobody_heard

@@ -86,7 +86,7 @@ class CallCanceller:
             return OutcomeUnknown(f"{what}: it was still running at the deadline")
         if self.context.cut_off():
             return Partitioned(f"{what}: this host cannot reach a majority; it was not handled")
-        if activation is not None and (refusal := activation.refusal_of(message)):
+        if activation is not None and (refusal := activation.mailbox.refusal_of(message)):
             return refusal
         if reason := self.directory.why_unplaced(message.target):
             return Timeout(f"{what}: the call was not handled because {reason}")

@@ -247,7 +247,7 @@ class DeadlockDetector:
             else:
                 self.found += 1
                 self.last.append((self._wall(), activation.name, " > ".join(path)))
-                activation.queue.remove(message)
+                activation.mailbox.remove(message)
                 message.fail(
                     CircularAsk(
                         f"agent {activation.name!r} cannot answer {message.method!r}: these "

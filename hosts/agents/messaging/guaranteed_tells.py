@@ -48,7 +48,6 @@ from quorate.hosts.model.durable_message import (
     dead_key,
     key_of,
     line_of,
-    waits,
 )
 from quorate.hosts.model.message import MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
 from quorate.hosts.model.names import home_of
@@ -191,12 +190,14 @@ class Keepalive:
 
 SENT: Final = ("consistency", "priority", "timeout")
 """The options that are sent with each attempt."""
-LINE_MESSAGES_MAX: Final = 1000
 LINE_BYTES_MAX: Final = 64 << 20
-"""The approximate limits on the stored messages from one agent to another."""
+"""The approximate limit on the stored messages from one agent to another."""
 STORED_BYTES_MAX: Final = 512 << 10
 """The largest arguments of a client's dead letter that the group keeps."""
-CHECK_EVERY: Final = 64
+UNCHECKED_BYTES: Final = 64 << 10
+"""How much a host adds to a stored queue before it first measures that queue."""
+RECOUNT_PER_ROW_S: Final = 2e-5
+"""The pause between two scans of a stored queue, for each row in it."""
 LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
 
@@ -223,8 +224,8 @@ class GuaranteedSender:
         self._ask = ask
         self._dead_letters = dead_letters
         self._number = 0
-        self._sent_counts: dict[str, int] = {}
-        """The number of messages that this host added to each stored queue."""
+        self._room: dict[str, tuple[int, float]] = {}
+        """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""
         self._lines: dict[tuple[str, str], deque[_PendingTell]] = {}
         """(sender, target) -> the unacknowledged messages, in order."""
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
@@ -290,13 +291,19 @@ class GuaranteedSender:
             raise wire.too_new(target, method, record.host)
         self._number += 1
         key = key_of(target, holder.life, holder.epoch, self._number)
-        self._check_line(line_of(key), holder.name, target)
         durable = DurableMessage(
             *(self._group.time.now_ms(), self._context.host_id, holder.name),
             *(holder.epoch, method, body, level),
             carried=tracing.capture(),
         ).retried(retry)
-        holder.state.begin(turn).tell(key, durable.encode())
+        data = durable.encode()
+        if not self._reserve(line_of(key), len(data) + MESSAGE_BYTES):
+            raise Overloaded(
+                f"agent {target!r} already has {LINE_BYTES_MAX} bytes of pending messages from "
+                f"agent {holder.name!r}; the message was not sent",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
+        holder.state.begin(turn).tell(key, data)
 
     def _start(self, turn: Turn, starts: Starts) -> None:
         """Start the receiving agent if the sending turn has committed."""
@@ -316,29 +323,21 @@ class GuaranteedSender:
         finally:
             current_turn.reset(outside)
 
-    def _check_line(self, line: str, sender: str, target: str) -> None:
-        """Raise `Overloaded` if a stored queue is too long. The scan runs only periodically."""
-        count = self._sent_counts.pop(line, 0) + 1
-        if len(self._sent_counts) >= LINES_KNOWN_MAX:
-            del self._sent_counts[next(iter(self._sent_counts))]
-        self._sent_counts[line] = count
-        if count % CHECK_EVERY:
-            return
-        messages = size_bytes = 0
-        start = ""
-        while page := self._group.machine.kv_range(
-            prefix=line, start=start, ns=AGENT_MESSAGES, limit=PAGE_ROWS
-        ):
-            messages += sum(waits(row.value) for row in page)
-            size_bytes += sum(len(row.value) for row in page)
-            if messages > LINE_MESSAGES_MAX or size_bytes > LINE_BYTES_MAX:
-                self._sent_counts[line] = count - 1  # the next message checks again
-                raise Overloaded(
-                    f"agent {target!r} already has {messages} pending messages from agent "
-                    f"{sender!r}; the message was not sent",
-                    retry_after=FULL_RETRY_AFTER_S,
-                )
-            start = page[-1].key + "\0"
+    def _reserve(self, line: str, size_bytes: int) -> bool:
+        """Take room in a stored queue, or return False. It is scanned only when it may be full."""
+        room_bytes, recount_at = self._room.pop(line, (UNCHECKED_BYTES, 0.0))
+        if len(self._room) >= LINES_KNOWN_MAX:
+            del self._room[next(iter(self._room))]
+        if room_bytes <= 0 and (now := self._group.clock.monotonic()) >= recount_at:
+            room_bytes, recount_at, start = LINE_BYTES_MAX, now, ""
+            while page := self._group.machine.kv_range(
+                prefix=line, start=start, ns=AGENT_MESSAGES, limit=PAGE_ROWS
+            ):
+                room_bytes -= sum(len(row.value) + MESSAGE_BYTES for row in page)
+                recount_at += RECOUNT_PER_ROW_S * len(page)
+                start = page[-1].key + "\0"
+        self._room[line] = room_bytes - size_bytes, recount_at
+        return room_bytes > 0
 
     # --- until it is acknowledged -----------------------------------------------------------------
 

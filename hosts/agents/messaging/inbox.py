@@ -23,8 +23,8 @@ from quorate.core.errors import (
     QuorateError,
 )
 from quorate.core.wire.frames import ProtocolError
-from quorate.hosts.agents.activation.admission import deadline_of
 from quorate.hosts.agents.activation.failed_turns import was_attempt
+from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.forwarding import ForwardingTable
 from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire
@@ -257,6 +257,8 @@ class Inbox:
         elsewhere = isinstance(error, Moved | Fenced | AgentNotFound) and home_of(parts[2]) is None
         record = self._directory.lookup(parts[2]) if elsewhere else None
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
+        if isinstance(error, Moved) and error.epoch == wire.MAILBOX_IS_FULL:
+            epoch = error.epoch
         if elsewhere:
             self._gave_back(origin, parts[2], parts[1])
         if parts[0] == wire.TELL:

@@ -16,6 +16,8 @@ REQUEST_ID_BYTES_MAX: Final = 256
 DELIVERIES: Final = ("at_most_once", "at_least_once", "exactly_once")
 KEPT_HERE: Final = ("retry", "delivery")
 """The options that only the caller's host uses."""
+RESEND_REFUSALS: Final = {"retry": None}
+"""The options of an ask that has no retry policy, but is sent again if it is refused."""
 
 
 def _seconds(value: Any) -> float:

@@ -11,7 +11,7 @@ from quorate.core.background_calls import background
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.messaging.options import with_options
+from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.model.durable import manner_of
 
@@ -137,7 +137,7 @@ class Asks(_Names):
             if interceptor.is_in_run() and self._is_durable(method):
                 interceptor.check_unrecorded(name, method, options, "proxy.ask")
             # Nobody may await this call, so `AskRetries` must resend it.
-            sent = {"retry": None, **(options or {})} if background.get() else options
+            sent = {**RESEND_REFUSALS, **(options or {})} if background.get() else options
             return Pending(ask(name, method, args, kwargs, sent))
 
         return send

@@ -31,7 +31,7 @@ from quorate.core.errors import (
 from quorate.core.group.task_set import TaskSet
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
-from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import started
@@ -193,13 +193,13 @@ class MessageRouter:
                 message.deadline = self._clock() + TELL_KEPT_S
 
     def full_link_error(self, target: str, message: Message) -> Overloaded | None:
-        """Return the error for an expired message if it was waiting for room on a link."""
+        """Return the error for an expired message if it was waiting for room."""
         hold = self.holds.get(target)
         if hold is None or not hold.full_link or not self._context.is_up(hold.full_link):
             return None
         return OverloadTimeout(
-            f"agent {target!r}, {message.method}: the link to host {hold.full_link!r} was full "
-            "until the deadline; the call was not sent",
+            f"agent {target!r}, {message.method}: its mailbox or the link to host "
+            f"{hold.full_link!r} was full until the deadline; the call was not started",
             retry_after=FULL_RETRY_AFTER_S,
         )
 
@@ -230,6 +230,8 @@ class MessageRouter:
         else:  # returned locally, so already in order
             self.last_id += 1
             message.id = self.last_id
+        if hint[1] == wire.MAILBOX_IS_FULL:
+            hold.full_link = peer
         if hint[1] > hold.hint[1]:
             hold.hint = hint
         message.times_back += 1
@@ -385,14 +387,14 @@ class MessageRouter:
         self._counts["flushes"] += len(old_routes)
         binding = self._directory.lookup(target)
 
-        def may_overtake_tells(host: str) -> bool:
+        def may_overtake(host: str) -> bool:
             """If the old or the new host has failed, nothing is gained by waiting."""
-            if route is None or not route.has_tells or binding is None:
+            if route is None or not (route.has_tells or hold.full_link) or binding is None:
                 return False
             is_healthy = self._context.is_up(host) and self._directory.has_lease(host)
             return is_healthy and self._directory.runs(binding)
 
-        flushes = (self._flushes.ask(target, host, may_overtake_tells) for host in old_routes)
+        flushes = (self._flushes.ask(target, host, may_overtake) for host in old_routes)
         answered = await asyncio.gather(*flushes)
         if not all(answered):
             self._overtaken[target] = self.last_id

@@ -47,7 +47,7 @@ class HeldMessages:
         self.hint: tuple[str, int] = ("", 0)
         """The latest (host, epoch) that was reported with a returned message."""
         self.full_link = ""
-        """The agent's host, if the messages wait for room on the link to it."""
+        """The agent's host, if the messages wait for room on the link to it or in the mailbox."""
         self.size_bytes = 0
 
     def discard_ended(self) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Fenced, LimitExceeded, Timeout
-from quorate.hosts.agents.activation.admission import deadline_of
+from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ def _urgent_at(activation: Activation, overdue_at: float) -> float:
     queue = activation.queue
     if activation.turn is not None or not queue:
         return math.inf
-    return -math.inf if 2 * len(queue) >= activation.queue_max else overdue_at
+    return -math.inf if 2 * len(queue) >= activation.mailbox.capacity else overdue_at
 
 
 async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:

@@ -115,7 +115,7 @@ class Minority:
         """Fail the waiting asks of a paused agent with `Partitioned`."""
         for message in list(activation.queue):
             if message.kind == "ask" and not message.ended:
-                activation.queue.remove(message)
+                activation.mailbox.remove(message)
                 message.fail(
                     Partitioned(
                         f"agent {activation.name!r} is paused: its host {self.context.host_id!r} "

@@ -7,11 +7,12 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.activation import activation
+from quorate.hosts.agents.activation import mailbox
 from quorate.hosts.agents.messaging import guaranteed_tells, outbox, route_flushes, routing
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.model import envelope as wire
+from quorate.hosts.model.hooks import AgentHooks
 from tests.async_tests import run_test
 
 handled = []
@@ -85,7 +86,7 @@ async def test_a_capacity_that_the_class_sets_holds_and_the_loss_is_reported(cap
 
 
 async def test_the_limit_in_bytes_refuses_tells_until_asks_are_withdrawn(monkeypatch):
-    monkeypatch.setattr(activation, "WAITING_BYTES_MAX", len(LARGE))
+    monkeypatch.setattr(mailbox, "WAITING_BYTES_MAX", len(LARGE))
     async with started("a", size=1) as (_, recorder):
         recorder.tell.add("first", 5)
         asks = [recorder.ask.add(number, 0, LARGE) for number in range(1030)]
@@ -96,6 +97,110 @@ async def test_the_limit_in_bytes_refuses_tells_until_asks_are_withdrawn(monkeyp
         recorder.tell.add("accepted")
         await sleep(3)
         assert handled == ["first", "accepted"]
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+async def test_expired_asks_do_not_count_towards_the_capacity(at):
+    class Small(Recorder):
+        mailbox_messages_max = 3
+
+    async with started(at, Small) as (_, recorder):
+        recorder.tell.add("first", 5)
+        await sleep(1)
+        asks = (recorder.options(timeout=0.2).add("expired") for _ in range(4))
+        errors = await asyncio.gather(*asks, return_exceptions=True)
+        assert isinstance(errors[-1], quorate.MailboxFull)
+        await sleep(0.1)
+        await asyncio.gather(*map(recorder.add, range(3)))
+        assert handled == ["first", 0, 1, 2]
+
+
+@pytest.fixture
+def small_mailbox(monkeypatch):
+    monkeypatch.setattr(AgentHooks, "mailbox_messages_max", 2)
+    monkeypatch.setattr(mailbox, "WAITING_BYTES_MAX", 5 * len(LARGE))
+
+
+@pytest.mark.usefixtures("small_mailbox")
+@pytest.mark.parametrize(("bytes_per_s", "turn_s"), [(10**8, 0.1), (2_000_000, 0.2), (400_000, 1)])
+async def test_asks_beyond_the_limit_in_bytes_wait_in_order_on_their_host(bytes_per_s, turn_s):
+    async with started() as (cluster, recorder):
+        await recorder.read()
+        narrow_links(cluster, bytes_per_s)
+        recorder = recorder.options(timeout=60 * turn_s / 0.9)
+        asks = asyncio.gather(*(recorder.add(number, turn_s, LARGE) for number in range(60)))
+        live = cluster.hosts["b"].runtime.agents.parts.activations.live
+        while not asks.done():
+            await sleep(turn_s)
+            assert len(live["recorder"].queue) < 8
+        await asks
+        assert handled == list(range(60))
+
+
+@pytest.mark.usefixtures("small_mailbox")
+async def test_an_ask_that_finds_no_room_is_refused_at_its_deadline():
+    async with started() as (_, recorder):
+        recorder.tell.add("first", 5)
+        await sleep(1)
+        for number in range(7):
+            recorder.tell.add(number, 0, LARGE)
+        with pytest.raises(quorate.Overloaded, match="until the deadline"):
+            await recorder.options(timeout=2).add("late")
+        await recorder.add(7)
+        assert handled == ["first", *range(8)]
+
+
+@pytest.mark.usefixtures("small_mailbox")
+@pytest.mark.parametrize("to", ["a", "c"])
+@pytest.mark.parametrize("after_s", [0.3, 1, 2.1])
+async def test_asks_that_wait_for_room_follow_their_agent_in_order(to, after_s):
+    async with started(size=3) as (cluster, recorder):
+        asks = asyncio.gather(*(recorder.add(number, 0.2, LARGE) for number in range(30)))
+        await sleep(after_s)
+        await cluster.hosts["a"].agents.move("recorder", to)
+        await asks
+        assert handled == list(range(30))
+
+
+@pytest.mark.usefixtures("small_mailbox")
+def test_asks_that_are_overtaken_on_their_way_back_are_noticed(monkeypatch):
+    monkeypatch.setattr(route_flushes, "FORWARDED_TIMEOUT_S", 0)
+    test = test_asks_beyond_the_limit_in_bytes_wait_in_order_on_their_host
+    with pytest.raises(quorate.NotCommitted):
+        run_test(test, bytes_per_s=400_000, turn_s=1)
+
+
+class Forwarder(Recorder):
+    async def forward(self, first, count, padding=b""):
+        tell = self.agents.get("recorder").options(delivery="exactly_once").tell
+        for number in range(first, first + count):
+            tell.add(number, 0, padding)
+
+
+async def test_a_burst_of_stored_tells_is_delivered_in_order():
+    async with started("a", Forwarder, size=1) as (cluster, recorder):
+        recorder.tell.add("first", 5)
+        for first in range(0, 1200, 100):
+            await cluster.hosts["a"].agents.get(Forwarder, "sender").forward(first, 100)
+        await sleep(60)
+        assert handled == ["first", *range(1200)]
+
+
+async def test_stored_tells_are_limited_in_bytes(monkeypatch):
+    monkeypatch.setattr(guaranteed_tells, "LINE_BYTES_MAX", 3 * len(LARGE))
+    async with started("a", Forwarder, size=1) as (cluster, recorder):
+        sender = cluster.hosts["a"].agents.get(Forwarder, "sender")
+        recorder.tell.add("first", 5)
+        for number in range(3):
+            await sender.forward(number, 1, LARGE)
+        for _ in range(2):
+            with pytest.raises(quorate.Overloaded, match="bytes"):
+                await sender.forward(-1, 1)
+        await sleep(6)
+        for number in range(3, 12):  # handled messages take no room
+            await sender.forward(number, 1, LARGE)
+            await sleep(0.1)
+        assert handled == ["first", *range(12)]
 
 
 async def test_guaranteed_tells_are_limited_in_bytes(monkeypatch):

@@ -107,3 +107,35 @@ async def test_reads_wait_for_room_for_their_replies(monkeypatch):
     async with connected() as (host, client):
         await host.kv.put("k", value := bytes(20_000))
         assert await asyncio.gather(*(client.kv.get("k") for _ in range(15))) == [value] * 15
+
+
+class Reader(quorate.Agent):
+    async def read(self):
+        return bytes(20_000)
+
+
+@scenario
+async def test_the_replies_to_asks_wait_for_room(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.UNSENT_BYTES_MAX", 50_000)
+    async with connected() as (host, client):
+        await host.agents.start(Reader, "reader")
+        asks = (client.agents.get("reader").read() for _ in range(15))
+        assert await asyncio.gather(*asks) == [bytes(20_000)] * 15
+
+
+def test_the_replies_that_wait_are_limited_in_bytes(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.DEFERRED_BYTES_MAX", 20_000)
+    with pytest.raises(quorate.OutcomeUnknown):
+        test_the_replies_to_asks_wait_for_room(monkeypatch=monkeypatch)
+
+
+@scenario
+async def test_a_reply_that_has_waited_for_its_timeout_is_dropped(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.UNSENT_BYTES_MAX", 10_000)
+    async with connected() as (host, _):
+        handler = CallHandler(host, "admin", lambda *_: None)
+        for id_, timeout_ms in enumerate((60_000, 0, 60_000)):
+            request = frames.Request(frames.CALL, id_, timeout_ms, "agents.ask")
+            handler._send(frames.ANSWER, request, bytes(20_000))
+        kinds = [frames.read_reply(await handler.next_frame()).kind for _ in range(3)]
+        assert kinds == [frames.ANSWER, frames.DROPPED, frames.ANSWER]

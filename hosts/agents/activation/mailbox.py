@@ -1,0 +1,237 @@
+"""The mailbox of an activation: which messages may wait in it, and which are refused.
+
+The admission rule refuses only asks. Tells, guaranteed messages and the host's own work have no
+caller that gives up.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+
+from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, Ticket
+from quorate.core.errors import MailboxFull, Moved, QuorateError, Timeout
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED
+from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox, rank_of
+from quorate.hosts.agents.activation.yielding import ASK_S, GatedAgent, TurnGate
+from quorate.hosts.model.activation_protocol import ActivationProtocol
+from quorate.hosts.model.classes import AgentClass
+from quorate.hosts.model.context import AgentContext
+from quorate.hosts.model.envelope import MAILBOX_IS_FULL
+from quorate.hosts.model.message import PATIENT, WAITING_BYTES_MAX, Message
+from quorate.hosts.model.turn import Turn
+
+STANDING_S: Final = 0.05
+"""A mailbox has a backlog once a message has waited this long. Until then nothing is recorded."""
+RECOUNT_PER_MESSAGE_S: Final = 2e-5
+"""The pause between two scans of a full mailbox, for each message in it."""
+EMPTY: Final[deque[Message]] = deque(maxlen=0)
+"""A shared empty queue for idle agents, because even an empty deque takes 760 bytes."""
+
+
+def deadline_of(message: Message) -> float:
+    """Return by when a message must be handled to be of use, which may be never."""
+    is_guaranteed = message.options is not None and GUARANTEED in message.options
+    return message.deadline if message.kind == "ask" and not is_guaranteed else math.inf
+
+
+def ticket_of(message: Message) -> Ticket:
+    """Return the ticket of a message. Each method and priority is a source of its own."""
+    return Ticket((message.method, rank_of(message)), message.came_at, deadline_of(message))
+
+
+class MailboxHost(Protocol):
+    """The services that a mailbox needs from its host."""
+
+    context: AgentContext
+    pace: TurnGate
+    mailboxes: LineStatistics
+
+    def now(self) -> float: ...
+    def on_asked(self, activation: Any, message: Message, /) -> bool:
+        """Apply the options of an ask or of its method. Returns False if that answered the ask."""
+        ...
+
+
+class MailboxOwner(ActivationProtocol, GatedAgent, Protocol):
+    """An agent, as its mailbox sees it. `Activation` describes the attributes."""
+
+    cls: AgentClass
+    anonymous: bool
+    paused: bool
+    turn: Turn | None
+    last_active: float
+
+    @property
+    def host(self) -> MailboxHost: ...
+
+
+class Mailbox:
+    """The messages that wait for one activation."""
+
+    __slots__ = ("_overflow_bytes", "_owner", "_recount_at", "backlog", "capacity", "queue")
+
+    def __init__(self, owner: MailboxOwner) -> None:
+        self._owner = owner
+        self.queue = EMPTY
+        self.capacity = owner.cls.cls.mailbox_messages_max
+        self.backlog: Admission | None = None
+        self._overflow_bytes = 0
+        """The size of the messages beyond `capacity`, including withdrawn ones until a recount."""
+        self._recount_at = 0.0
+
+    def put(self, message: Message) -> bool:
+        """Queue a message, or return False if it is an ask that was answered or refused instead.
+
+        Raises:
+            MailboxFull: There is no room for the message.
+            Moved: There is no room for an ask, which must wait on its sender's host.
+        """
+        owner, overflow_bytes = self._owner, 0
+        if self.queue and len(self.queue) >= self.capacity:
+            overflow_bytes = self._overflow(message)
+        has_terms = message.options or owner.cls.terms
+        if has_terms and message.kind == "ask" and not owner.host.on_asked(owner, message):
+            return False
+        is_busy = self.queue and (self.backlog or owner.host.pace.is_saturated)
+        if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
+            message.fail(refusal)
+            return False
+        may_wait = message.origin and (self.queue or owner.turn or owner.host.pace.closed)
+        if may_wait and (notice_at := ticket_of(message).notice_at) < math.inf:
+            notice = _RefusalNotice(self, message)
+            message.notice = notice, owner.host.context.group.deadlines.add(notice_at, notice)
+        if self.queue is EMPTY:
+            self.queue = deque[Message]()
+        has_priority = message.options is not None and "priority" in message.options
+        if has_priority and not isinstance(self.queue, PriorityMailbox):
+            self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty
+        self.queue.append(message)
+        self._overflow_bytes += overflow_bytes
+        return True
+
+    def pop(self, now: float) -> Message:
+        """Remove and return the next message. It has ended if its turn has come too late."""
+        message = self.queue.popleft()
+        if message.notice or self._overflow_bytes:
+            self._release(message)
+        if message.ended or (now > message.deadline and self.expire(message, now)):
+            return message
+        has_backlog = self.backlog or now - message.came_at > STANDING_S
+        if has_backlog and (refusal := self.admission().on_start(ticket_of(message), now)):
+            message.fail(refusal)
+        return message
+
+    def remove(self, message: Message) -> None:
+        """Remove a message ahead of its turn."""
+        self.queue.remove(message)
+        self._release(message)
+
+    def take_all(self) -> list[Message]:
+        """Empty the mailbox, and return the messages that have not ended, in order."""
+        messages, self.queue, self._overflow_bytes = self.queue, EMPTY, 0
+        for message in messages:
+            self._release(message)
+        return [message for message in messages if not message.ended]
+
+    def _release(self, message: Message) -> None:
+        """Free the room of a message that has left, and keep it from being refused."""
+        if message.notice is not None:
+            (notice, bucket), message.notice = message.notice, None
+            bucket.pop(notice, None)
+        if self._overflow_bytes:
+            self._overflow_bytes = max(0, self._overflow_bytes - message.size_bytes())
+
+    def on_idle(self) -> None:
+        """Record that no turn follows for now."""
+        if not self.queue:
+            self.queue = EMPTY
+        if self.backlog is not None:
+            self.backlog.on_empty(self._owner.host.now())
+            self.backlog = self.backlog if self.backlog.late_flows else None
+
+    # --- deadlines --------------------------------------------------------------------------------
+
+    def admission(self) -> Admission:
+        """Return the admission of the line that delays this agent: the host's, or its own."""
+        owner, pace = self._owner, self._owner.host.pace
+        if pace.is_saturated and not 0 < owner.cpu_s < ASK_S:  # short turns hardly wait for it
+            return pace.admission
+        if self.backlog is None:
+            self.backlog = Admission(f"agent {owner.name!r}", owner.host.mailboxes)
+        return self.backlog
+
+    def refusal_of(self, message: Message) -> QuorateError | None:
+        """Return the error for an ask that has not started in time, if other turns are the cause.
+
+        If no turn has ended meanwhile, the agent hangs, which the caller's breaker must notice.
+        """
+        owner, ticket = self._owner, ticket_of(message)
+        if not message.came_at or ticket.deadline == math.inf or owner.paused or not owner.holds:
+            return None
+        # Background work can wait for a long turn, if a time limit will end that turn.
+        outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
+        if not (owner.at_gate or owner.last_active > message.came_at or outlasts_turn):
+            return None
+        return self.admission().on_expired(ticket, owner.host.now())
+
+    def expire(self, message: Message, now: float) -> bool:
+        """Fail a remote ask whose deadline has passed, and return whether it had."""
+        if message.origin is None or now <= message.deadline or message.kind == "tell":
+            return False
+        text = f"{message.method}: the call was not started by its deadline"
+        message.fail(self.refusal_of(message) or Timeout(f"agent {self._owner.name!r}, {text}"))
+        return True
+
+    # --- limits -----------------------------------------------------------------------------------
+
+    def _overflow(self, message: Message) -> int:
+        """Return the bytes that a message takes beyond `capacity`, or raise an error of `put`."""
+        cls, is_ask = self._owner.cls, message.kind == "ask"
+        is_limited = cls.limits_mailbox and not (is_ask and cls.cls.mailbox_full == "wait")
+        if is_limited or self._overflow_bytes >= WAITING_BYTES_MAX:
+            self._recount(message.came_at)
+        if len(self.queue) < self.capacity:
+            return 0
+        if is_limited and message.kind != "call":
+            raise self._refuse(f"mailbox_messages_max is {self.capacity}")
+        # An ask of this host would take the same memory if it waited anywhere else.
+        if self._overflow_bytes >= WAITING_BYTES_MAX and (message.origin or message.kind == "tell"):
+            if is_ask and not self._owner.anonymous:
+                raise Moved("the mailbox is full", epoch=MAILBOX_IS_FULL)
+            raise self._refuse(f"with over {WAITING_BYTES_MAX} bytes")
+        return message.size_bytes()
+
+    def _recount(self, now: float) -> None:
+        """Free the room of the asks whose callers have given up, unless that was just done."""
+        if now < self._recount_at:
+            return
+        self._recount_at = now + RECOUNT_PER_MESSAGE_S * len(self.queue)
+        waiting = [m for m in list(self.queue) if not (m.ended or self.expire(m, now))]
+        self.queue.clear()
+        for message in waiting:
+            self.queue.append(message)
+        self._overflow_bytes = sum(message.size_bytes() for message in waiting[self.capacity :])
+
+    def _refuse(self, limit: str) -> MailboxFull:
+        self._owner.host.mailboxes.refused += 1
+        return MailboxFull(
+            f"the mailbox of agent {self._owner.name!r} is full ({len(self.queue)} messages "
+            f"waiting, {limit}); retry later",
+            retry_after=FULL_RETRY_AFTER_S,
+        )
+
+
+@dataclass(eq=False, slots=True)
+class _RefusalNotice:
+    """Refuses a waiting ask just before its remote caller would report an unknown outcome."""
+
+    mailbox: Mailbox
+    message: Message
+
+    def on_deadline(self, now: float) -> None:
+        """See `Expirable`."""
+        if not self.message.ended and (refusal := self.mailbox.refusal_of(self.message)):
+            self.message.fail(refusal)
