@@ -389,7 +389,9 @@ class MessageRouter:
 
         def may_overtake(host: str) -> bool:
             """If the old or the new host has failed, nothing is gained by waiting."""
-            if route is None or not (route.has_tells or hold.full_link) or binding is None:
+            # A full mailbox may still return the asks that are ahead of the flush.
+            may_return = hold.full_link and (host in hold.closed or self._outbox.is_busy(host))
+            if route is None or not (route.has_tells or may_return) or binding is None:
                 return False
             is_healthy = self._context.is_up(host) and self._directory.has_lease(host)
             return is_healthy and self._directory.runs(binding)
