@@ -25,6 +25,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.failure_log import FailureLog
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
@@ -104,6 +105,8 @@ class Group:
         self.suspects = CrashIsolation()
         self.error_log = PersistentErrors(self.clock.monotonic, lambda: self.leader is not None)
         """Where the background loops of this host report the errors that they retry."""
+        self.last_led_term = 0
+        self.failures = FailureLog(self.scheduler)
         self.deadlines = Deadlines(self.clock, self.scheduler)
         self.subscriptions = Subscriptions(
             self.own_loop.create_future, lambda: self.machine.revision
@@ -348,6 +351,8 @@ class Group:
 
     def on_leader(self, leader: str | None, term: int) -> None:
         self.leader, self.term, self.leads = leader, term, leader == self.host_id
+        if self.leads:
+            self.last_led_term = term
         self.submitter.on_leader_change(leader)
         self.reads.on_leader_change(leader)
 

@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import UsageError
+from quorate.core.failure_log import FailureLog
 from quorate.core.group.idempotency import IdempotentProposer
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.loop_guard import LoopGuard
@@ -48,6 +49,7 @@ class GroupTransport(Protocol):
     rng: random.Random
     own_loop: LoopGuard
     error_log: PersistentErrors
+    failures: FailureLog
 
     @property
     def once(self) -> IdempotentProposer: ...

@@ -51,6 +51,7 @@ class WriteBatch:
         "agent_taken",
         "carried_bytes",
         "events",
+        "failed_jobs",
         "get",
         "get_many",
         "index",
@@ -88,6 +89,8 @@ class WriteBatch:
         self.lease_changes: list[LeaseChange] = []
         self.job_changes: dict[str, list[str]] = {}
         """The queues that were changed, each with the IDs of the jobs that ended."""
+        self.failed_jobs: list[tuple[str, str, Any, Any]] = []
+        """The dead-lettered jobs: queue, ID, and the `JobRow` before and after."""
         self.agent_changes: list[AgentChange] = []
         self.agent_downs: list[AgentDown] = []
         self.agent_messages: Sequence[str] = ()
@@ -106,6 +109,7 @@ class WriteBatch:
         self.stamped = set()
         self.lease_changes = []
         self.job_changes = {}
+        self.failed_jobs = []
         self.agent_changes = []
         self.agent_downs = []
         self.agent_messages = ()

@@ -127,11 +127,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Background work on host {{ $labels.host }} keeps failing. Run `quorate health` for the error."
-      - alert: QuorateDeadLetters
-        expr: increase(quorate_agents_dead_letters_total[15m]) > 0
+      - alert: QuorateRunsFailed
+        expr: increase(quorate_failed_runs_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Host {{ $labels.host }} has new dead letters. Run `quorate agent dead-letters` against that host."
+          summary: "Runs have failed on host {{ $labels.host }}. Run `quorate run list --status failed`."
+      - alert: QuorateUndosFailed
+        expr: increase(quorate_failed_undos_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "An undo has failed on host {{ $labels.host }}. Its log names the run; `quorate run cancel` retries the undo."
+      - alert: QuorateJobsFailed
+        expr: increase(quorate_failed_jobs_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} has counted new dead-lettered jobs. Run `quorate queue list`."
+      - alert: QuorateDeadLetters
+        expr: increase(quorate_failed_messages_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} has new dead letters. Run `quorate agent dead-letters` against that host, or `quorate topic dead-letters`."
       - alert: QuorateStoreBacklog
         expr: quorate_stores_replica_log_retained_bytes > 64 * 2 ^ 20
         for: 10m

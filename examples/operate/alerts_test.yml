@@ -221,14 +221,14 @@ tests:
             exp_annotations: {summary: "Background work on host a keeps failing. Run `quorate health` for the error."}
   - interval: 1m
     input_series:
-      - {series: 'quorate_agents_dead_letters_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+      - {series: 'quorate_failed_messages_total{job="quorate",host="a"}', values: 0x30 1+1x30}
     alert_rule_test:
       - {alertname: QuorateDeadLetters, eval_time: 30m}
       - alertname: QuorateDeadLetters
         eval_time: 60m
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, host: a}
-            exp_annotations: {summary: "Host a has new dead letters. Run `quorate agent dead-letters` against that host."}
+            exp_annotations: {summary: "Host a has new dead letters. Run `quorate agent dead-letters` against that host, or `quorate topic dead-letters`."}
   - interval: 1m
     input_series:
       - {series: 'quorate_stores_replica_log_retained_bytes{job="quorate",host="a"}', values: 1000x30 100000000x30}
@@ -249,3 +249,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, host: a}
             exp_annotations: {summary: "Host a keeps refusing calls because of overload. Reduce the load, or add capacity."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_failed_runs_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+    alert_rule_test:
+      - {alertname: QuorateRunsFailed, eval_time: 30m}
+      - alertname: QuorateRunsFailed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Runs have failed on host a. Run `quorate run list --status failed`."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_failed_undos_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+    alert_rule_test:
+      - {alertname: QuorateUndosFailed, eval_time: 30m}
+      - alertname: QuorateUndosFailed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, host: a}
+            exp_annotations: {summary: "An undo has failed on host a. Its log names the run; `quorate run cancel` retries the undo."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_failed_jobs_total{job="quorate",host="a"}', values: 0x30 1+1x30}
+    alert_rule_test:
+      - {alertname: QuorateJobsFailed, eval_time: 30m}
+      - alertname: QuorateJobsFailed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, host: a}
+            exp_annotations: {summary: "Host a has counted new dead-lettered jobs. Run `quorate queue list`."}

@@ -79,7 +79,9 @@ class AgentComponents:
         self.directory = Directory(context.group, self.hosts, context.loop)
         self.lease = HostLease(context, self.classes)
         self.states = AgentStates(context, self.bindings)
-        self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group.clock.wall)
+        self.dead_letters = DeadLetters(
+            context.settings.dead_letters_max, context.group.clock.wall, context.group.failures
+        )
         self._add_activations(context)
         self._add_messaging(context)
         self._add_background_work(context, queues, topics)

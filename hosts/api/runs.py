@@ -5,8 +5,9 @@ Reads return the cluster's current state. An event's ID is its cursor, which is 
 
 from __future__ import annotations
 
+import time
 from argparse import Namespace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -87,6 +88,10 @@ class Run(Struct):
     parent: Annotated[str | None, Meta(description="The run whose child it is")] | UnsetType = UNSET
     children: Annotated[list[str], Meta(description="Up to 100 child runs")] | UnsetType = UNSET
     warning: Annotated[str | None, Meta(description="Why it needs attention")] | UnsetType = UNSET
+    age: Annotated[int | None, Meta(description="Seconds, while it is open")] | UnsetType = UNSET
+    step: Annotated[str | None, Meta(description="Its current step or wait")] | UnsetType = UNSET
+    attempts: int | UnsetType | None = UNSET
+    last_error: str | UnsetType | None = UNSET
     answer: Value = UNSET
     answer_note: Annotated[str, Meta(description="A chat's finish reason")] | UnsetType = UNSET
 
@@ -131,6 +136,29 @@ def _show_page(body: Any, name: str, order: str = "id") -> str:
 Agent = Annotated[str, "Only the runs of this agent"]
 Since = Annotated[Time | None, "Only runs started at or after this Unix time"]
 Until = Annotated[Time | None, "Only runs started before this Unix time"]
+
+
+def time_or_age(text: str) -> float:
+    """Parse a Unix time, or an age such as `1h`. argparse shows this name in its errors."""
+    unit_s = {"s": 1, "m": 60, "h": 3600, "d": 86_400}.get(text[-1:])
+    return max(0, time.time() - float(text[:-1]) * unit_s) if unit_s else float(text)
+
+
+_PERIOD: Final = [
+    Argument(flag, type=time_or_age, help="a start time: Unix seconds, or 30s, 15m, 1h or 7d ago")
+    for flag in ("--since", "--until")
+]
+
+
+def _show_runs(body: Any, args: Namespace) -> str:
+    columns = "id", "agent", "method", "status", "started", "age", "step", "attempts"
+    rows = [{name: run.get(name) for name in columns} for run in body["runs"]]
+    for row, run in zip(rows, body["runs"], strict=True):
+        row["age"] = None if row["age"] is None else str(timedelta(seconds=row["age"]))
+        row["error"] = (
+            run["suspended"] or run.get("last_error") or run["error"] or run.get("warning")
+        )
+    return _show_page(body | {"runs": rows}, "runs", args.order)
 
 
 class ListRuns(Struct):
@@ -181,8 +209,9 @@ _CHECK = Command(
     command=(
         Command(
             "run list",
-            "pattern? --status --agent --since --until --order --after --limit",
-            show=lambda body, args: _show_page(body, "runs", args.order),
+            "pattern? --status --agent --order --after --limit",
+            *_PERIOD,
+            show=_show_runs,
         ),
         _CHECK,
     ),
@@ -225,7 +254,7 @@ class RunCounts(Struct):
     "GET /v1/run-counts",
     python="Runs.count",
     command=Command(
-        "run count", "--agent --since --until", show=lambda body, _: agent_tables.pairs(body)
+        "run count", "--agent", *_PERIOD, show=lambda body, _: agent_tables.pairs(body)
     ),
 )
 async def count(call: Call, request: CountRuns) -> RunCounts:
@@ -278,7 +307,10 @@ async def get(call: Call, request: OneRun) -> dict[str, Any]:
     The result is in `answer` once the status is `done`. `not_undone` lists the steps that were not
     undone, and `suspended` says why the current code cannot replay the run.
     """
-    return await described(await find(call, request))
+    from quorate.hosts.agents.runs.position import ask_positions
+
+    await ask_positions(call.host.runtime.group, [run := await find(call, request)])
+    return await described(run)
 
 
 class ReadTimeline(OneRun):
@@ -319,6 +351,9 @@ class Timeline(Run, kw_only=True):
     delayed_until: Annotated[Time | None, Meta(description="When a delayed run will begin")]
     traceback: str | None
     generation: int
+    waits_at: Annotated[list[str], Meta(description="The lines at which the body waits")]
+    unreceived: Annotated[dict[str, int], Meta(description="Waiting messages, counted by name")]
+    cancelled_children: Annotated[dict[str, Time], Meta(description="When it cancelled each")]
     host: Annotated[str | None, Meta(description="The host that reported the work in progress")]
     now: Time
     total: int

@@ -135,7 +135,12 @@ class RemoteCalls:
         self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(
-            self._now, link.rng.random, lambda: link.closed, transport.error_log, link.timeout_s
+            self._now,
+            link.rng.random,
+            lambda: link.closed,
+            transport.error_log,
+            transport.failures,
+            link.timeout_s,
         )
         self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
@@ -275,7 +280,8 @@ class RemoteCalls:
             if type(error) is Unsupported:
                 error = await self._until_acknowledged(target, held, is_old=True)
             if error is not None:
-                log.warning("a tell to agent %r could not be delivered: %s", target, error)
+                text = f"tell {held.method} to agent {target!r} was dead-lettered"
+                self._acknowledging.failures.failed("messages", text, error)
                 await self._keep_dead(target, held, error)
             line.popleft()
             self._release(len(held.body) + MESSAGE_BYTES)

@@ -170,6 +170,7 @@ class _Components:
             await asyncio.sleep(0)  # let the cancelled lock holders release their locks
             await self.claims.stop()
         finally:
+            self.transport.failures.flush()
             await self.link.close()
 
 

@@ -21,6 +21,8 @@ from quorate.core.group.leases import Leases
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
+from quorate.hosts.model import failures
+from quorate.hosts.model.envelope import shortened_trace, writable
 from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.worker_messages import CALL_S
 from quorate.hosts.queues.workers import GRACE_S, SUSPECT_POLL_S
@@ -192,6 +194,11 @@ class RemoteGroupConsumer(Consumers):
             # If this round claimed a message again, a repeated report would count for that attempt.
             state["asking"], self._is_asked = 0, bool(self.asking)
             state["failed"] = [remote_groups.failed_of(*one) for one in failed.items()]
+            state["traces"] = {
+                position: writable(shortened_trace(failures.trace_of(failure.error)))
+                for position, failure in failed.items()
+                if failure.error is not None
+            }
             unsent = [(position, 0.0) for position in self.failed if position not in failed]
             state["held"] = state.get("held", []) + unsent
         group_changes = self._link.group_changes

@@ -14,6 +14,7 @@ from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.errors import UsageError
+from quorate.core.failure_log import FailureLog
 from quorate.core.group.group import ID_BITS
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
@@ -49,6 +50,7 @@ class RemoteTransport:
         self.once = IdempotentProposer(self, self._forget)
         self.error_log = PersistentErrors(self.clock.monotonic, lambda: True)
         self.error_log.report = partial(log.warning, "%s")
+        self.failures = FailureLog(self.scheduler)
         self.large = LargeValueTransfer(self)
         self._has_time_in = -1
         """The value of `group_changes` when a host last confirmed that there is cluster time."""

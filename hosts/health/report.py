@@ -111,6 +111,7 @@ class DetailCollector:
             "load": self._measure(),
             "latency": {name: one.statistics() for name, one in latencies_of(runtime).items()},
             "agents": _agents(runtime),
+            "failed": dict(runtime.group.failures.totals),
             "store_moves": _store_moves(runtime),
             "cuts": [event.to_json() for event in runtime.partition.recent()[-LAST_CUTS:]],
             "events": [

@@ -104,6 +104,7 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
         "replication": {"peers": runtime.replication.lag()},
         "disk": runtime.disk.statistics() | runtime.compactor.statistics(),
         "lasting": runtime.group.error_log.statistics(),
+        "failed": {f"{kind}_total": n for kind, n in runtime.group.failures.totals.items()},
         "overload": {
             "lines": {name: line.statistics() for name, line in lines.items()},
             "breaker_refused_total": runtime.agents.parts.calls.breakers.refused,

@@ -32,7 +32,7 @@ from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.request_retries import with_retries
-from quorate.hosts.queues.worker_messages import View
+from quorate.hosts.queues.worker_messages import View, dead_job_text
 
 log = logging.getLogger("quorate.queues")
 
@@ -194,7 +194,7 @@ class Worker:
                     if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
                         verdict, threads = await self._do_large(job, stage, taken[0])
                     else:
-                        verdict, threads = await self._do(job, stage, taken[0].get("on", ""))
+                        verdict, threads = await self._do(job, stage, taken[0])
                     if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
                         verdict = await self._upload(job, stage, verdict[1])
                     if threads:
@@ -242,7 +242,7 @@ class Worker:
             return self._decline(job, error), []
         if self._is_stopping:
             return ("release", None), []
-        return await self._do(_Job(self._home, view), stage, view.get("on", ""))
+        return await self._do(_Job(self._home, view), stage, view)
 
     async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
@@ -256,6 +256,7 @@ class Worker:
                     transport.error_log, what, partial(transport.large.upload, result)
                 )
         except UsageError as error:
+            transport.failures.write("jobs", dead_job_text(self._home.name, job.id), error)
             return "give up", _text(error)
 
     @contextmanager
@@ -269,7 +270,7 @@ class Worker:
             renewing.cancel()
 
     async def _do(
-        self, job: Job[Any], stage: Stage, on: str
+        self, job: Job[Any], stage: Stage, view: View
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
@@ -286,7 +287,7 @@ class Worker:
         try:
             await attempt.ended
             if work.done():
-                verdict = _outcome(job, stage, on, work)
+                verdict = _outcome(job, stage, view.get("on", ""), work)
             else:
                 work.cancel()
                 await asyncio.wait([work], timeout=CLEAN_UP_S)
@@ -307,7 +308,16 @@ class Worker:
             work.cancel()
             if attempt.renewing is not None:
                 attempt.renewing.cancel()
-        return verdict, threads and [thread for thread in threads if not thread.done()]
+        threads = threads and [thread for thread in threads if not thread.done()]
+        # With running threads, the report goes through `Jobs.settle`, which logs it.
+        if verdict[0] in ("fail", "give up") and not threads:
+            failures, queue = self._home.transport.failures, self._home.name
+            cause = (None if work.cancelled() else work.exception()) or verdict[1]
+            if verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1:
+                failures.write("jobs", dead_job_text(queue, job.id), cause)
+            else:
+                failures.attempt_failed(f"job {job.id!r} of queue {queue!r}", cause)
+        return verdict, threads
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
+from quorate.core.error_logging import RepeatFilter
 from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
 from quorate.core.machine.commands import JOBS_VERSION
 from quorate.core.machine.jobs import job_commands
@@ -35,7 +36,14 @@ from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
 from quorate.hosts.queues.legacy_workers import LegacyWorkers
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
-from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View, size_of
+from quorate.hosts.queues.worker_messages import (
+    CALL_S,
+    PutOptions,
+    Report,
+    View,
+    dead_job_text,
+    size_of,
+)
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
 
@@ -77,6 +85,7 @@ class Jobs:
         self._puts = Batcher(group.own_loop, self._put_batch, BATCH)
         self._reports = Batcher(group.own_loop, self._report_batch, BATCH)
         self._gathered: dict[str, Any] | None = None
+        self._logged_takes = RepeatFilter()
         self.turn = self._waits.turn
         self.workers = Workers(group, self, group.suspects)
         self.old_workers = LegacyWorkers(group, self.workers, self._waits)
@@ -247,12 +256,13 @@ class Jobs:
 
     def _taken(self, queue: str, ids: Sequence[str], taker: int) -> Iterator[tuple[JobRow, View]]:
         """Iterate over those of the jobs that are still running for `taker`."""
-        stored, on = self._group.machine.jobs, None
+        stored, rules = self._group.machine.jobs, None
         for id_ in ids:
             entry = stored.get(queue, id_)
             if entry and (row := entry[0]).status == "running" and row.taker == taker:
                 job = self._view(queue, id_, *entry)
-                job["on"] = on = stored.rules(queue).of_stage(row.stage).on if on is None else on
+                rules = rules or stored.rules(queue).of_stage(row.stage)
+                job["on"], job["tries"] = rules.on, rules.tries
                 yield row, job
 
     async def exchange(
@@ -313,6 +323,13 @@ class Jobs:
                 f"job {id_!r} of queue {queue!r} no longer belongs to this worker: it was "
                 "cancelled, or not done within its ttl; nothing was changed"
             )
+        if report[2] in ("fail", "give up") and (stored := self._find(queue, id_)):
+            row, why, group = stored[0], report[3], self._group
+            if row.status != "failed":
+                group.failures.attempt_failed(f"job {id_!r} of queue {queue!r}", why)
+            elif row.token == token and why.startswith(row.errors[-1]):  # it came in time
+                if self._logged_takes.begins((queue, id_, token), group.clock.monotonic()):
+                    group.failures.write("jobs", dead_job_text(queue, id_), why)
 
     async def _report_batch(self, key: BatchKey, sent: list[Report], left_s: float) -> list[bool]:
         """Return whether each report came in time."""
@@ -353,8 +370,8 @@ class Jobs:
         machine = await self._group.read_point("linearizable", left_s)
         if (stored := self._find(checks.name(queue), checks.job_id(id_))) is None:
             raise _not_found(queue, id_)
-        on = machine.jobs.rules(queue).of_stage(stored[0].stage).on
-        return self._view(queue, id_, *stored) | {"on": on}
+        rules = machine.jobs.rules(queue).of_stage(stored[0].stage)
+        return self._view(queue, id_, *stored) | {"on": rules.on, "tries": rules.tries}
 
     async def ended(self, queue: str, id_: str) -> View:
         """Wait until a job is done or dead-lettered, and return it. Raises `NotFound`."""

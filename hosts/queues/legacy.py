@@ -186,7 +186,10 @@ class LegacyWrites(Writes):
     async def _change(
         self, seen: JobSnapshot, new: JobRow | None, left: Left, value: bytes | None = None
     ) -> bool:
-        return await self._commit(change(seen, new, value), left)
+        is_changed = await self._commit(change(seen, new, value), left)
+        if is_changed and seen.row and new and new.status == "failed" != seen.row.status:
+            self.on_failed(seen.queue, seen.id, seen.row, new)
+        return is_changed
 
     async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
         left = self._deadline(left_s)

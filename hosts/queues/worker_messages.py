@@ -15,7 +15,7 @@ CALL_S: Final = 5.0
 View = dict[str, Any]
 """id, status, stage, token, failures, errors, carried, and `data`: the encoded value or result,
 or the reference to a large one.
-Hosts of this release add the key, if any, and the `on` of the job's `QueueRules`. For a job whose
+Hosts of this release add the key, if any, and `on` and `tries` of its `QueueRules`. For a job whose
 worker has died before they add deaths, is_suspect and revision."""
 Report = tuple[str, int, Verb, Any]
 """The job's ID, its token, the verb, and what comes with the verb."""
@@ -53,6 +53,11 @@ class Source(Protocol):
         self, left_s: float, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]
     ) -> None: ...
     async def get(self, left_s: float, queue: str, id_: str) -> View: ...
+
+
+def dead_job_text(queue: str, id_: str) -> str:
+    """Return the log message of a dead letter."""
+    return f"job {id_!r} of queue {queue!r} was dead-lettered"
 
 
 def size_of(report: Report) -> int:

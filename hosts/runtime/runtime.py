@@ -364,6 +364,9 @@ class Runtime(Hooks):
         if changes or effects.agent_changes or TOPICS in effects.events[2::EVENT_FIELDS]:
             self.topics.on_applied()
         self.queues.on_applied(effects.job_changes)
+        if term == self.group.last_led_term:  # only one host reports an entry, and not its replay
+            for job in effects.failed_jobs:
+                self.queues.writes.on_failed(*job)
         self.digests.on_applied(index)
         self.stores.on_applied()
 

@@ -37,6 +37,8 @@ class FailedAttempt(NamedTuple):
     cause: BaseException | str
     retry: Retry
     row: Row
+    trace: str = ""
+    """The traceback, if the consumer is in another process."""
 
     @property
     def error(self) -> Exception | None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, NamedTuple
 
+from quorate.core.failure_log import Cause
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
 from quorate.core.machine.commands import Command
@@ -44,7 +45,7 @@ class GroupContext(NamedTuple):
     background: BackgroundWork
     logs: Logs
     session: Callable[[], Awaitable[Lease]]
-    give_up: Callable[[Row, str], None]
+    give_up: Callable[[Row, str, Cause], None]
     """Reports that a message was dead-lettered, and why."""
     process: Process
     shares: dict[tuple[str, str], GroupConsumer]
@@ -62,7 +63,8 @@ class Round:
         self.otherwise: list[Command] = []
         """What is written instead if another process was first."""
         self.taken: list[Taken] = []
-        self.dead: list[tuple[Row, str]] = []
+        self.dead: list[tuple[Row, str, Cause]] = []
+        self.retried: list[tuple[Row, Cause]] = []
         self.is_closed = False
         """Nothing more is handed out, because a suspect runs or is about to."""
 
@@ -345,8 +347,10 @@ class GroupConsumer(Consumers):
             after = attempts.handed_back(claim)
         else:
             after = attempts.failed(claim, failure, now_ms, self.background.group.rng.random())
+            cause = failure.trace or failure.cause
             if after is None:
-                return self._dead_letter(claim, failure.row, failure.why, plan)
+                return self._dead_letter(claim, failure.row, failure.why, cause, plan)
+            plan.retried.append((failure.row, cause))
         return self._put_back(after, failure.row if failure else None, plan)
 
     def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
@@ -356,7 +360,7 @@ class GroupConsumer(Consumers):
         else:
             after = attempts.taken_over(claim, retry, now_ms, self.background.group.rng.random())
             if after is None:
-                return self._dead_letter(claim, row, attempts.HOST_LOST, plan)
+                return self._dead_letter(claim, row, attempts.HOST_LOST, attempts.HOST_LOST, plan)
         return self._put_back(after, row, plan)
 
     def _put_back(self, claim: Claim, row: Row | None, plan: Round) -> list[Command]:
@@ -368,11 +372,13 @@ class GroupConsumer(Consumers):
             writes.append(dead_letters.copied(key, row))
         return writes
 
-    def _dead_letter(self, claim: Claim, row: Row, why: str, plan: Round) -> list[Command]:
+    def _dead_letter(
+        self, claim: Claim, row: Row, why: str, cause: Cause, plan: Round
+    ) -> list[Command]:
         now_ms = self.background.group.time.now_ms()
         entry = dead_letters.Entry(self._name, self._pattern.text, claim.attempts, why, now_ms)
         plan.copied_bytes += len(row.value)
-        plan.dead.append((row, f"group {self._name!r} made {claim.attempts} attempts"))
+        plan.dead.append((row, f"group {self._name!r} made {claim.attempts} attempts", cause))
         return dead_letters.added(self._claim_key(claim.position), entry, row)
 
     def _check_suspect(self, plan: Round) -> None:
@@ -420,6 +426,9 @@ class GroupConsumer(Consumers):
             plan.writes.append(self._at(passed))
 
     def _hand_out(self, plan: Round) -> None:
-        for row, why in plan.dead:
-            self._host.give_up(row, why)
+        for row, why, cause in plan.dead:
+            self._host.give_up(row, why, cause)
+        for row, cause in plan.retried:
+            what = f"message {row.id} of topic {row.topic!r} in group {self._name!r}"
+            self.background.group.failures.attempt_failed(what, cause)
         self._give(plan.taken)

@@ -68,6 +68,8 @@ class State(TypedDict, total=False):
     may_isolate: bool
     finished: list[int]
     failed: list[Failed]
+    traces: dict[int, str]
+    """The tracebacks of `failed`, by position."""
 
 
 def policy_of(retry: Retry) -> Policy:
@@ -192,7 +194,8 @@ class DelegatedConsumer(GroupConsumer):
             return
         if row := rows.decode_row(data) if data else self._message(log, position):
             cause = why if wait_s is None else BreakerOpen(why, retry_after=wait_s)
-            self.failed[position] = FailedAttempt(cause, _retry_of(policy), row)
+            trace = self._state.get("traces", {}).get(position, "")
+            self.failed[position] = FailedAttempt(cause, _retry_of(policy), row, trace)
 
     async def _settle(self) -> None:
         await self._consume()

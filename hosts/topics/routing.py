@@ -50,7 +50,7 @@ class Router:
         background: BackgroundWork,
         logs: Logs,
         start: Callable[[str, str], Awaitable[object]],
-        give_up: Callable[[Row, str], None],
+        give_up: Callable[[Row, str, Exception], None],
     ) -> None:
         self._background, self._logs, self._start, self._give_up = background, logs, start, give_up
         self._group = background.group
@@ -142,7 +142,7 @@ class Router:
                     check_name(name)
                     body = body or encode_call((vars(row.message()),), {}, method)
                 except UsageError as error:
-                    self._give_up(row, f"{handler.kind}.{method}: {error}")
+                    self._give_up(row, f"{handler.kind}.{method}: {error}", error)
                     yield after, []
                     continue
                 again = (handler.tries, handler.delay_ms, handler.delay_max_ms)

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from quorate.core import codec, tracing
 from quorate.core.errors import OutcomeUnknown
+from quorate.core.failure_log import Cause
 from quorate.core.machine.records import Event
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
@@ -57,9 +58,9 @@ class SystemEvents:
             self._waiting.append(self._publisher.row(OWN_TOPIC, subject, value))
         self._background.soon(self._send)
 
-    def give_up(self, row: Row, why: str) -> None:
+    def give_up(self, row: Row, why: str, cause: Cause) -> None:
         text = f"topic {row.topic!r}: message {row.id} ({row.subject!r}) was dead-lettered: {why}"
-        self._background.context.on_problem(text)
+        self._background.group.failures.failed("messages", text, cause)
         if row.topic != OWN_TOPIC:  # avoid a feedback loop
             payload = {"topic": row.topic, "subject": row.subject, "id": row.id, "why": why}
             self.emit("topics.failed", payload)

@@ -270,6 +270,8 @@ class JobTable:
                 queue.update_holder(encoded_id, old, new)
             if new is not None and new.failures > old.failures:
                 queue.failures_total += 1
+            if new is not None and new.status == "failed" != old.status:
+                fx.failed_jobs.append((queue.name, id_, old, new))
         if self._large.count and (new is None or value is not None):
             self._large.replace(_reference(inline), b"" if new is None else _reference(value))
         if new is None:

@@ -1,11 +1,16 @@
 // Hosts, their links, the Raft group, partitions and events. `all` is the response of /v1/overview.
 
+const FAILURES = { runs: "Failed runs", undos: "Failed undos", jobs: "Dead-lettered jobs",
+  messages: "Dead-lettered messages" };
 const reportsOf = all => all.hosts.map(host => host.report).filter(Boolean);
 const pageOf = ({ admin }) => (admin.startsWith("https://") ? "" : "http://") + admin;
 
 function clusterView(all) {
+  const failed = Object.fromEntries(Object.entries(FAILURES).map(
+    ([kind, title]) => [title, sum(reportsOf(all), one => one.failed?.[kind] ?? 0)]));
   return [
     h("div.hosts", all.hosts.map(host => hostCard(all, host))),
+    card(["Failures", remark("since each host started")], figures(failed, Object.keys(failed))),
     chartsCard(),
     pair(linksCard(all), groupCard(all)),
     card("Latest events", eventList(all.events, 6), h("p", link("All events", { view: "events" }))),

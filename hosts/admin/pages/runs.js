@@ -44,8 +44,9 @@ function runsView(all, place) {
   const statusButton = (status, number) => h("button." + toneOf(status), {
     "aria-pressed": String(status == state), onclick: () => narrow({ state: status == state ? "" : status }),
   }, number ? h("b", shown(number)) : "0", " ", status);
-  const why = ({ status, suspended, error, error_type }) => {
-    const text = suspended ?? (error_type && status != "cancelled" ? `${error_type}: ${error}` : error);
+  const why = ({ status, suspended, error, error_type, last_error }) => {
+    const text = suspended ?? last_error
+      ?? (error_type && status != "cancelled" ? `${error_type}: ${error}` : error);
     const most = suspended ? Infinity : REASON_CHARS_MAX;
     return text && h("p.faint", text.length > most ? text.slice(0, most) + "…" : text);
   };
@@ -62,9 +63,10 @@ function runsView(all, place) {
         pattern && h("small", "The counts ignore the ID filter."))),
       steady("runs", paged("runs", { pattern: pattern + "*", status: state, ...chosen, order: sort, after }),
         page => [
-          table(["Run", "Status", "Call", "Steps", "Started", "Took"], page.runs.map(one => Object.assign(
-            [runLink(one.id), [badge(one.status), why(one)], call(one), one.steps, time(one.started),
-              ended(one) ? lasting(one.changed - one.started) : ""], { id: "row " + one.id })),
+          table(["Run", "Status", "Call", "Current step", "Steps", "Started", "Age or duration"], page.runs.map(one => Object.assign(
+            [runLink(one.id), [badge(one.status), why(one)], call(one),
+              [one.step, one.attempts > 1 && remark(count(one.attempts, "attempt"))], one.steps, time(one.started),
+              ended(one) ? lasting(one.changed - one.started) : span(one.age || 1)], { id: "row " + one.id })),
           isFiltered ? "No run matches these filters." : "None.", "runs"),
           pager(page.after)])),
     card("Schedules", live(paged("schedules", { after: schedules }), page => [

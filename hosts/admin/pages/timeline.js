@@ -36,6 +36,7 @@ function oneRun(run) {
   const retry = { where: path`runs/${run.id}/retry`, done: () => `The run ${run.id} is being retried.` };
   const retryFrom = ({ kind, name, ended }) => again && kind == "step" && ended && row(order(
     "Retry from here", { ...retry, body: { step: name }, question: `Rerun ${name} and all later steps of ${run.id}?` }));
+  const each = (items, show) => items.length > 0 && items.map(item => h("div", show(item)));
   const took = (ended(run) ? run.changed : run.now) - run.started;
   return [
     h("p", { id: "about" }, badge(run.status), " ", run.suspended
@@ -48,6 +49,10 @@ function oneRun(run) {
       Started: [time(run.started), remark(`${ended(run) ? "took" : "open for"} ${lasting(took)}`)],
       Delayed: run.delayed_until && ["until ", time(run.delayed_until),
         remark(`begins in ${span(Math.max(0, run.delayed_until - run.now))}`)],
+      "Waits at": each(run.waits_at, line => h("code", line)),
+      "Not received": each(Object.entries(run.unreceived),
+        ([name, number]) => [h("code", name), remark(count(number, "message"))]),
+      "Cancelled children": each(Object.keys(run.cancelled_children), runLink),
       Key: run.key && [run.key, run.queued && remark("waits for a slot")],
       Continued: run.generation > 0 && [count(run.generation, "time"), remark("earlier steps are deleted")],
     }),

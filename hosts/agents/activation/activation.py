@@ -94,7 +94,7 @@ class ActivationHost(MailboxHost, Protocol):
 
     def on_start_failed(self, activation: Activation, error: BaseException, /) -> None: ...
     def on_stops_itself(self, activation: Activation, reason: str, /) -> None: ...
-    def on_dead(self, name: str, message: Message, why: str, /) -> None:
+    def on_dead(self, name: str, message: Message, why: str, error: BaseException, /) -> None:
         """Called for a tell that was not handled, or whose handling failed."""
         ...
 
@@ -694,7 +694,8 @@ class Activation:
         if not ok:
             if message.kind == "tell":  # no caller receives the error
                 assert isinstance(value, BaseException)
-                self.host.on_dead(self.name, message, f"{type(value).__name__}: {text_of(value)}")
+                why = f"{type(value).__name__}: {text_of(value)}"
+                self.host.on_dead(self.name, message, why, value)
             if isinstance(value, CorruptStorage | Malformed):
                 self.host.on_corrupt(self, value)
         message.end(ok, value)

@@ -62,7 +62,7 @@ SLICE_AGENTS_MIN: Final = 256
 class Activations:
     """The activations of one host. It implements `ActivationHost` for them.
 
-    `on_dead(name, message, why)` records an unhandled tell. `reroute(name, message)` sends back
+    `on_dead` records an unhandled tell. `reroute(name, message)` sends back
     a message that did not start here. `on_broke(activation, error)` reports a failed
     activation. `on_rebound(activation, record)` reports a later binding to any host.
     `stand_in(record)` returns the temporary instance to use without a majority. For the others,
@@ -76,7 +76,7 @@ class Activations:
     lease: HostLease
     states: AgentStates
     _: KW_ONLY
-    on_dead: Callable[[str, Message, str], None]
+    on_dead: Callable[..., None]
     reroute: Callable[[str, Message], None]
     repair_of: Callable[[Activation], Work | None]
     on_started: Callable[[Activation], None]

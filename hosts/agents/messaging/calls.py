@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
@@ -78,7 +77,6 @@ class Calls:
         self.common_name = self._methods.common_name
         self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
-        self._log_losses = partial(dead_letters.log_losses, context.on_problem)
         self._deadlines = context.group.deadlines
         self._own_loop = context.group.own_loop
         self._host_id = context.host_id
@@ -404,8 +402,7 @@ class Calls:
         message.fail(refusal or self.giving_up.late_error(message, what))
 
     def sweep(self) -> None:
-        """Discard old routing information, and log the tells that were lost."""
-        self._log_losses()
+        """Discard old routing information."""
         self.finder.sweep()
         self.breakers.sweep(self.now())
         while len(self._left) > LEFT_KEPT:
@@ -429,7 +426,6 @@ class Calls:
         self.finder.stop()
 
     async def wait_stopped(self) -> None:
-        self._log_losses()
         await self.finder.wait_stopped()
         await self._repeats.wait_stopped()
         await self.guaranteed.wait_stopped()

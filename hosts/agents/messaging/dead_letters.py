@@ -12,6 +12,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import NotFound, Refused, UsageError
+from quorate.core.failure_log import Cause, FailureLog
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.message import Message
 
@@ -114,22 +115,22 @@ def find_letter(letters: Iterable[DeadLetter], id_: str) -> DeadLetter:
 class DeadLetters:
     """The last `kept_max` dead letters of a host. `total` counts all. `now()` gives Unix time."""
 
-    def __init__(self, kept_max: int, now: Callable[[], float]) -> None:
-        self._now = now
+    def __init__(self, kept_max: int, now: Callable[[], float], failures: FailureLog) -> None:
+        self._now, self._failures = now, failures
         self._kept: deque[DeadLetter] = deque(maxlen=kept_max)
         self.total = 0
         self._last_loss: DeadLetter | None = None
         self._losses = 0
-        self._has_unlogged_loss = False
 
-    def add(self, target: str, message: Message, why: str) -> None:
+    def add(self, target: str, message: Message, why: str, cause: Cause = "") -> None:
         """Record a message that could not be delivered, or whose handling failed."""
         self.total += 1
         sender = message.sender
         who = "" if sender is None else sender.name or f"host {sender.host}"
         letter = DeadLetter(self._now(), target, message.method, message.kind, who, why)
         self._losses = self._losses + 1 if self._has_recent_loss() else 1
-        self._has_unlogged_loss = True
+        text = f"tell {message.method} to agent {target!r} was lost or failed"
+        self._failures.failed("messages", text, why if cause == "" else cause)
         self._last_loss = letter
         self._kept.append(letter)
 
@@ -145,14 +146,8 @@ class DeadLetters:
         latest = f"{last.method} to agent {last.target!r}: {last.why}"
         return f"{count} lost or failed, most recently {latest}"
 
-    def log_losses(self, log: Callable[[str], None]) -> None:
-        """Log one line if tells were lost since the last call."""
-        if self._has_unlogged_loss:
-            self._has_unlogged_loss = False
-            log(self.describe_losses())
-
-    def keep(self, letter: DeadLetter, body: bytes, send: Callable[[], None]) -> None:
-        """Add a guaranteed tell that ran out of attempts. `send()` queues it again."""
+    def keep(self, letter: DeadLetter, body: bytes, send: Callable[[], None]) -> str:
+        """Add a guaranteed tell that ran out of attempts, and return its ID. `send` retries it."""
 
         async def again() -> None:
             at = next((at for at, one in enumerate(self._kept) if one is kept), None)
@@ -164,6 +159,7 @@ class DeadLetters:
         self.total += 1
         kept = RetryableLetter.of(letter, letter_id(f"{self.total} {letter[:5]}"), body, again)
         self._kept.append(kept)
+        return kept.id
 
     def all(self) -> list[DeadLetter]:
         """Return the dead letters, oldest first."""

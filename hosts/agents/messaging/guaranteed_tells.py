@@ -30,6 +30,7 @@ from quorate.core.errors import (
     Stopped,
     UnknownClass,
 )
+from quorate.core.failure_log import FailureLog
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import AGENT_MESSAGES
@@ -79,6 +80,7 @@ class RedeliveryLoop(NamedTuple):
     jitter: Callable[[], float]
     stopped: Callable[[], bool]
     error_log: PersistentErrors
+    failures: FailureLog
     timeout_s: float
 
     async def deliver(
@@ -119,6 +121,8 @@ class RedeliveryLoop(NamedTuple):
                     self.error_log.succeeded(what)
                     undelivered = 0
                     failures, wait_s = after_failure(error, failures, retry, self.jitter())
+                    if wait_s is not None:
+                        self.failures.attempt_failed(f"a tell to agent {target!r}", error)
                 elif is_missing and self.now() - sent_at >= NOBODY_S:
                     wait_s = None
                 else:
@@ -236,6 +240,7 @@ class GuaranteedSender:
             self._group.rng.random,
             lambda: self._stopped,
             context.error_log,
+            self._group.failures,
             context.settings.timeout_s,
         )
 
@@ -380,16 +385,19 @@ class GuaranteedSender:
             send, letter.target, letter.options, letter.retry, letter.sent_at
         )
         if error is not None:
-            self._keep_dead(letter, letter.sender or f"host {self._context.host_id}", str(error))
+            who = letter.sender or f"host {self._context.host_id}"
+            id_ = self._keep_dead(letter, who, str(error))
+            text = f"tell {letter.method} to agent {letter.target!r} was dead-lettered as {id_}"
+            self._group.failures.failed("messages", text, error)
 
     def _sender(self, name: str) -> Sender:
         """Return the sender with its current epoch, because it may have moved."""
         record = self._directory.peek(name) if name else None
         return Sender(self._context.host_id, name, 0 if record is None else record.epoch)
 
-    def _keep_dead(self, letter: _PendingTell, who: str, why: str) -> None:
+    def _keep_dead(self, letter: _PendingTell, who: str, why: str) -> str:
         dead = DeadLetter(self._group.clock.wall(), letter.target, letter.method, "tell", who, why)
-        self._dead_letters.keep(dead, letter.body, partial(self._put, letter))
+        return self._dead_letters.keep(dead, letter.body, partial(self._put, letter))
 
     async def keep_for_client(
         self, target: str, durable: DurableMessage, id_: str, request_id: str
@@ -407,6 +415,7 @@ class GuaranteedSender:
         Raises:
             Unavailable: The group cannot be reached.
         """
+        self._group.failures.totals["messages"] += 1  # the client has logged it
         if request_id or len(durable.body) > STORED_BYTES_MAX:
             options = {"request_id": request_id} if request_id else {}
             options |= {"consistency": durable.level} if durable.level else {}

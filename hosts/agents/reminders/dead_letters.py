@@ -26,7 +26,7 @@ def keep_dead_hook(
     *,
     repeats: bool = False,
 ) -> None:
-    """Add the dead letter to the commit of `turn`, and log it.
+    """Add the dead letter to the commit of `turn`.
 
     Args:
         context: The host.
@@ -43,14 +43,8 @@ def keep_dead_hook(
     for row in context.group.machine.kv_rows(line, AGENT_MESSAGES) if repeats else ():
         earlier = read_message(row.value)
         if earlier is not None and earlier.why:
-            key, message, delivery.is_logged = row.key, message._replace(at_ms=earlier.at_ms), True
+            key, message = row.key, message._replace(at_ms=earlier.at_ms)
             break
     buffer = holder.state.begin(turn)
     buffer.add_row(DEAD, dead_key(message, key), b"")
     buffer.add_row(AGENT_MESSAGES, key, message.encode())
-    if not delivery.is_logged:
-        delivery.is_logged = True
-        context.on_problem(
-            f"agent {holder.name!r}: {message.method} for {delivery.key!r} failed "
-            f"{delivery.failures} times and is now a dead letter: {message.why}"
-        )

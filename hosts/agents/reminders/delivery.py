@@ -299,7 +299,7 @@ class Deliveries:
             try:
                 await delivery.guard.start()
             except TooManyCrashes as error:
-                self.give_up(delivery, describe_error(error))
+                self.give_up(delivery, error)
         attempt.turn = current_turn.get()
         token = begin_background(self._group.rng, agent.turn_timeout_s)
         try:
@@ -360,19 +360,24 @@ class Deliveries:
         # The time is rounded down, so one more millisecond keeps a wait from ending early.
         resume_ms = self.now_ms() + (math.ceil(1000 * wait_s) + 1 if wait_s else 0)
         if wait_s is not None and failures > delivery.failures:
+            self._group.failures.attempt_failed(self._name(delivery), error)
             key = self._count_key(delivery)
             self._spawn(
                 failure_counts.write(self._group, key, failures, resume_ms), "failure count"
             )
         delivery.failures, delivery.undelivered = failures, 0
         if wait_s is None:
-            self.give_up(delivery, describe_error(error))
+            self.give_up(delivery, error)
         self.schedule.again(delivery, resume_ms)
 
-    def give_up(self, delivery: Delivery, why: str) -> None:
+    def give_up(self, delivery: Delivery, error: BaseException) -> None:
         """Have the next turn of this delivery make it a dead letter, without running user code."""
         self._counts["told"] += 1
-        delivery.why_dead = writable(why[:WHY_CHARS_MAX])
+        delivery.why_dead = writable(describe_error(error)[:WHY_CHARS_MAX])
+        self._group.failures.failed("messages", f"{self._name(delivery)} was dead-lettered", error)
+
+    def _name(self, delivery: Delivery) -> str:
+        return f"{self.what} {delivery.key!r} of agent {delivery.name!r}"
 
     # --- background tasks -------------------------------------------------------------------------
 

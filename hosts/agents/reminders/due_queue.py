@@ -22,7 +22,7 @@ class Delivery:
     """One piece of work."""
 
     __slots__ = (
-        *("at_ms", "due_ms", "failures", "is_logged", "key", "name", "running"),
+        *("at_ms", "due_ms", "failures", "key", "name", "running"),
         *("guard", "life", "suspect", "undelivered", "why_dead"),
     )
 
@@ -42,7 +42,6 @@ class Delivery:
         self.undelivered = 0
         """Consecutive infrastructure failures."""
         self.running = False
-        self.is_logged = False
         self.suspect = False
         """It was due when its agent was taken over, so it may have crashed the last host."""
         self.guard: Guard | None = None

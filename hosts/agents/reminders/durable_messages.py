@@ -273,7 +273,11 @@ class DurableMessages(Deliveries):
             ],
         )
         with self._context.error_log.attempt(CLEANUP):
-            await self._group.propose(command, len(written) + 2 * len(row.key), CALL_S)
+            size_bytes = len(written) + 2 * len(row.key)
+            _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
+            if results.raise_for(answer, CLEANUP)[1]:
+                text = f"{self.what} {row.key!r} was dead-lettered"
+                self._group.failures.failed("messages", text, why)
 
     async def _tidy_dead(self) -> None:
         """Trim the list of dead letters to its limit, oldest first."""

@@ -84,7 +84,7 @@ async def undo_steps(
     for name in [*children, *steps_to_undo(journal, asked)]:
         kept = journal.steps.get(UNDO + name)
         if kept is None:
-            call = children.get(name) or _call(activation, journal, name, asked.get(name))
+            call = children.get(name) or _call(activation, work, name, asked.get(name))
             with working(activation, "", journal.run.carried):
                 job = RunningStep(
                     UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name)
@@ -101,15 +101,16 @@ def _row(journal: Journal, name: str, value: bytes, error: list[Any] | None) -> 
     return journal.plain_row(value, name)._replace(error=error)
 
 
-def _call(activation: Activation, journal: Journal, name: str, asked: StepCall | None) -> StepCall:
+def _call(activation: Activation, work: StepRunner, name: str, asked: StepCall | None) -> StepCall:
+    journal = work.children.journal
     row = journal.steps[name]
-    if row.error is not None:
+    if row.error is not None and name not in work.unrecorded:
         return StepCall(_without_result)
     undo = resolve(activation, row.undo) if asked is None else asked.undo
     if undo is None:
         return StepCall(_missing, (row.undo,))
     fn = resolve(activation, row.fn) if asked is None else asked.fn
-    result = _result(journal.load(row.value), fn, undo)
+    result = work.unrecorded[name] if row.error else _result(journal.load(row.value), fn, undo)
     return StepCall(undo, (result,), _retry(row, asked), ATTEMPT_MAX_S)
 
 

@@ -29,6 +29,7 @@ from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps
 from quorate.hosts.agents.runs.continue_as_new import start_next_generation
 from quorate.hosts.agents.runs.executor import JournalChanged, LiveExecutor
 from quorate.hosts.agents.runs.output import EventChannel
+from quorate.hosts.agents.runs.position import Position
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import labels
 from quorate.hosts.agents.runs.replay.interface import Outcome
@@ -131,6 +132,7 @@ class RunExecution:
         if journal.is_of_earlier_incarnation():
             died = f"agent {journal.run.agent!r} died while run {self.id!r} was open"
             await self._work.children.cancel_all()
+            self._log_failure(died)
             await self._end("failed", error=error_parts(AgentNotFound(died)))
             return
         if CONTINUE in journal.steps:
@@ -149,7 +151,9 @@ class RunExecution:
         elif outcome.arguments is None and await self._takes_late_message(body):
             self.has_continued = True
         elif outcome.error is not None:
-            await self._fail(body, self._failed(body, outcome, self._why(outcome.error)))
+            await self._fail(
+                body, self._failed(body, outcome, self._why(outcome.error)), outcome.error
+            )
         elif outcome.arguments is not None:
             await journal.keep_step(CONTINUE, journal.plain_row(outcome.arguments))
             await self._continue()
@@ -283,17 +287,26 @@ class RunExecution:
         causes = unhandled_failures(self.journal.steps, outcome.causes, position, handled=handled)
         return run._replace(error=with_traceback(error), causes=causes, suspended="")
 
-    async def _fail(self, body: Body | None, run: RunRow) -> None:
+    async def _fail(
+        self, body: Body | None, run: RunRow, error: BaseException | None = None
+    ) -> None:
         journal, failure = self.journal, run.error
         assert failure is not None
+        cancelled = run.cancelled and failure[0] == Cancelled.__name__
+        if journal.run.error is None and not cancelled:  # not after the undos, which can take hours
+            self._log_failure(error or failure[1])
         undos = {} if body is None else body.undos
         if steps_to_undo(journal, undos) or open_children(self._context.group.machine, self.id):
             if journal.run.error is None:
                 await journal.keep(RUNS, self.id, run.encode())
             await self._work.children.cancel_all()
         failure = await undo_steps(self.activation, journal, self._work, undos, failure)
-        cancelled = run.cancelled and failure[0] == Cancelled.__name__
         await self._end("cancelled" if cancelled else "failed", error=failure, causes=run.causes)
+
+    def _log_failure(self, cause: BaseException | str) -> None:
+        run = self.journal.run
+        text = f"run {self.id!r} ({run.method} of agent {run.agent!r}) failed"
+        self._context.group.failures.failed("runs", text, cause)
 
     async def _end(self, status: str, **fields: Any) -> None:
         now_ms = self.journal.now_ms()
@@ -356,6 +369,11 @@ class RunExecution:
             return Active({undo.name: undo.attempt_ms}, {}, self.journal.now_ms())
         return None if self._executor is None else self._executor.active()
 
+    def position(self) -> Position:
+        """Return where the run stands."""
+        work = self._work.undoing or self._executor
+        return Position() if work is None else work.position()
+
     def waits_until_ms(self) -> int | None:
         """Return when the run continues, if it only waits and all its waits are recorded."""
         if self._body is None or self._executor is None:
@@ -373,7 +391,7 @@ class RunExecution:
         idle_s *= max(1.0, self._replayed_rows / CHEAP_REPLAY_ROWS)
         if self._body is None or self._now() - self._body.sequencer.moved_at < idle_s:
             return None
-        return self.waits_until_ms()
+        return None if self._work.unrecorded else self.waits_until_ms()
 
     def _stop(self) -> None:
         if self._executor is not None:

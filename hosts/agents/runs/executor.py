@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.function_refs import reference
+from quorate.hosts.agents.runs.position import Position
 from quorate.hosts.agents.runs.rows import FOREVER_MS, WARNING, StepRow, kind_of
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active
@@ -180,6 +181,15 @@ class LiveExecutor:
         """Return the steps and waits that have not ended."""
         steps = {job.name: job.attempt_ms for job in self._jobs}
         return Active(steps, self._waits.active(), self._journal.now_ms())
+
+    def position(self) -> Position:
+        """Return the step that has failed most often, or else a wait, or else the body's line."""
+        lines = self.sequencer.scheduler.waits_at()
+        if job := max(self._jobs, key=lambda job: job.failures, default=None):
+            return job.position()._replace(waits_at=lines)
+        requests = (wait.request for wait in self._waits.open if wait.request.kind != "timer")
+        waits = (f"{request.kind} {request.of}".rstrip() for request in requests)
+        return Position(next(waits, lines[0] if lines else None), waits_at=lines)
 
     def _reserve(self, request: Request, state: _State, wait: Wait | None) -> _Slot:
         self._slots.append(_Slot(request, self._journal.next_number(), state, wait))

@@ -25,20 +25,23 @@ from quorate.hosts.agents.runs.index import (
     id_of,
     position_of,
 )
-from quorate.hosts.agents.runs.rows import RUNS, STATUSES, RunRow, read_run, status_of
+from quorate.hosts.agents.runs.position import ask_positions
+from quorate.hosts.agents.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of
 from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.agents.runs.sliced_pages import Slices, read_in_slices
 
 if TYPE_CHECKING:
     from quorate.core.group.cluster_time import ClusterTime
     from quorate.core.group.group import Group
-    from quorate.hosts.agents.runs.sliced_pages import Slices
 
 Order = Literal["id", "newest"]
 FIELD_NAMES: Final = (
     "id agent method status started changed error suspended not_undone steps key queued error_type"
-    " parent children"
+    " parent children warning age step attempts last_error"
 )
 """The fields that a client receives with each run. They count towards the size of a page."""
+POSITION_ROOM: Final = " " * 1100
+"""Stands for the longest `step` and `last_error` of an open run in the size of a page."""
 SLICE_STEPS: Final = 2000
 """The steps that are counted in one iteration of the event loop."""
 RUN_STEPS: Final = 50
@@ -121,6 +124,12 @@ class Listing:
         self._query = query
         self._limit = limit
 
+    async def read(self, cursor: str) -> Page[Run[Any]]:
+        """Read the page after `cursor`, and ask the hosts where its open runs stand."""
+        page = await read_in_slices(self.page(cursor))
+        await ask_positions(self._group, page)
+        return page
+
     def page(self, cursor: str) -> Slices[Run[Any]]:
         """Read the page after `cursor`, yielding after each slice of the work."""
         group, query = self._group, self._query
@@ -149,6 +158,7 @@ class Listing:
                     continue
                 id_ = id_of(entry)
                 own = id_, run.agent, run.method, run.error, run.suspended, run.key, FIELD_NAMES
+                own += ("" if run.status in OVER else POSITION_ROOM,)
                 fits = budget.take((*own, run.parent, described_children(group.machine, id_)))
                 if fits:
                     found.append(Run(group, id_))

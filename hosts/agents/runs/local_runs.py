@@ -25,6 +25,7 @@ from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.position import POSITIONS
 from quorate.hosts.agents.runs.retention import closing
 from quorate.hosts.agents.runs.rows import (
     MAIL,
@@ -96,6 +97,10 @@ class LocalRuns(Deliveries):
         self.ended: dict[str, int] = dict.fromkeys(OVER, 0)
         """How many runs have ended on this host, by status."""
         self._group.requests.handle(ACTIVE, self._on_asked)
+        self._group.requests.handle(POSITIONS, self._on_positions)
+
+    def _on_positions(self, peer: str, ids: list[Any], reply: Callable[[object], None]) -> None:
+        reply({id_: list(self._live[id_].position()) for id_ in map(str, ids) if id_ in self._live})
 
     def _on_asked(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
         running = self._live.get(str(args[0])) if args else None
@@ -395,12 +400,13 @@ class LocalRuns(Deliveries):
         record = self._group.machine.kv_get(key, OPEN_RUNS)
         if record is None or running.rests_until(IN_MEMORY_S) != until_ms:
             return
+        position = running.position().put(running.id)
         command = commands.txn(
             [commands.compare(key, "mod", "=", record.mod_revision, ns=OPEN_RUNS)],
-            [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS)],
+            [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS), position],
         )
         with suppress(QuorateError):
-            _, _, answer = await self._group.propose(command, len(key), CALL_S)
+            _, _, answer = await self._group.propose(command, len(codec.dumps(command)), CALL_S)
             if answer[1] and running.waits_until_ms() == until_ms and self._drop(running):
                 running.leave()
                 self._look_up(running.activation.name, running.id)  # it may have been woken

@@ -361,6 +361,8 @@ class OrphanedRuns(RunCleanup):
         record = machine.kv_get(id_, RUNS)
         if record is None or (run := read_run(record.value)).status not in OVER:
             return True  # it changed meanwhile, so the next round looks again
+        if run == failed:
+            self._group.failures.failed("runs", f"run {id_!r} failed", why[1])
         return await self._propose(closing(machine, listed, run), 1000)
 
     async def _review(self) -> None:

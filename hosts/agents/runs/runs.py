@@ -32,7 +32,7 @@ from quorate.hosts.agents.runs.schedules import (
     Schedules,
     check_schedule_name,
 )
-from quorate.hosts.agents.runs.sliced_pages import SlicedPages, read_in_slices
+from quorate.hosts.agents.runs.sliced_pages import SlicedPages
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
@@ -443,7 +443,7 @@ class Runs(PublicApi):
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
-        return SlicedPages(listing.page, self._catch_up, after)
+        return SlicedPages(listing.page, listing.read, self._catch_up, after)
 
     def _listing(self, query: Query, after: str, limit: int) -> Listing:
         _check_limit(limit)
@@ -490,4 +490,4 @@ async def read_page(
     """Like `await runs.list(...)`, but never block the event loop with a local page."""
     listing = runs._listing(Query(**query), after, limit)  # pyright: ignore[reportPrivateUsage]
     await runs._catch_up()  # pyright: ignore[reportPrivateUsage]
-    return await read_in_slices(listing.page(after))
+    return await listing.read(after)

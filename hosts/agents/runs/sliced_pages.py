@@ -38,13 +38,14 @@ class SlicedPages(LocalPages[T]):
     def __init__(
         self,
         read: Callable[[str], Slices[T]],
+        read_async: Callable[[str], Awaitable[Page[T]]],
         catch_up: Callable[[], Awaitable[object]],
         after: str,
     ) -> None:
         super().__init__(lambda cursor: read_at_once(read(cursor)), catch_up, after)
-        self._slices = read
+        self._read_async = read_async
 
     async def _page(self, after: str) -> Page[T]:
         if after == self._from:
             await self._catch_up()
-        return await read_in_slices(self._slices(after))
+        return await self._read_async(after)

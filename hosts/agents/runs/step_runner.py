@@ -8,6 +8,7 @@ then on its result is recorded, so that it can be undone.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Token
 from functools import partial
@@ -23,8 +24,9 @@ from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
+from quorate.hosts.agents.runs.position import Position
 from quorate.hosts.agents.runs.result_metadata import note_of
-from quorate.hosts.agents.runs.rows import NOT_RECORDED, STEPS, UNDO, StepRow, step_key
+from quorate.hosts.agents.runs.rows import NOT_RECORDED, OWN, STEPS, UNDO, StepRow, step_key
 from quorate.hosts.agents.runs.step_gate import StepGate, step_owner
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
@@ -67,6 +69,8 @@ class RunningStep:
     """If it only waits for a child run: returns its deadline, or None once it has work again."""
     note = ""
     """The note of its result."""
+    result: Any = None
+    """What its function has returned."""
 
     def __init__(
         self,
@@ -97,6 +101,12 @@ class RunningStep:
     def attempt_number(self) -> int:
         """The number of its present attempt. Unlike `failures`, it includes interrupted ones."""
         return (self.failed[-1][0] if self.failed else self.failures) + 1
+
+    def position(self) -> Position:
+        """Describe it as the current step of its run."""
+        attempts = self.attempt_number - (not self.attempt_ms)
+        last_error = self.failed[-1][3] if self.failed else None
+        return Position(self.name.removeprefix(OWN), attempts, last_error)
 
     def make_row(self, value: bytes, error: list[Any] | None) -> StepRow:
         """Build the numbered row of its result."""
@@ -136,6 +146,8 @@ class StepRunner:
         """Whether a step was started while the agent had suspect work."""
         self.undoing: RunningStep | None = None
         """The undo that is being executed."""
+        self.unrecorded: dict[str, Any] = {}
+        """The results that could not be stored, by step. Their undos need them."""
 
     def may_start(self, wake: Callable[[], object] | None = None) -> bool:
         """Return whether the run may start work. If not, `wake` says when to ask again."""
@@ -235,6 +247,7 @@ class StepRunner:
                         began_ms, job.attempt_ms = job.attempt_ms, 0
                         if after.failures > job.failures:
                             number, job.failures = job.attempt_number, after.failures
+                            self._context.group.failures.attempt_failed(self.describe(job), error)
                             await self._keep_attempt(job, number, error, began_ms, after.wait_s)
                         self.release(job)
                         if job.guard is not None:
@@ -242,10 +255,20 @@ class StepRunner:
                         continue
                 value = NOT_RECORDED if job.has_returned else b""
                 failure = _failure_of(job, error)
+                self._on_failed(job, error)
             if job.abandoned:
                 break
             return await self.keep(job, job.make_row(value, failure))
         return None
+
+    def _on_failed(self, job: RunningStep, error: BaseException) -> None:
+        if job.has_returned and job.call.undo is not None:
+            self.unrecorded[job.name] = job.result
+        failures, text = self._context.group.failures, f"{self.describe(job)} failed"
+        if job.name.startswith(UNDO) and not job.call.is_internal:  # a child logs its own undos
+            failures.failed("undos", text, error)
+        else:  # the body may handle the error
+            failures.write("attempts", text, error, logging.INFO)
 
     def describe(self, job: RunningStep) -> str:
         """Name a step or an undo for a person."""
@@ -310,7 +333,7 @@ class StepRunner:
             if timeout_s is not None or tracing.in_use():
                 work = self._limited_and_traced(name, id_, timeout_s, work)
             try:
-                value = await work
+                value = job.result = await work
                 job.has_returned = stop is not None
             finally:
                 job.stop = None

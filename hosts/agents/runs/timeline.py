@@ -9,6 +9,7 @@ of the run's agent is asked for the work in progress:
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -17,10 +18,12 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.child_links import link_of
+from quorate.hosts.agents.runs.position import ASK_MAX_S
 from quorate.hosts.agents.runs.rows import (
     FAILED,
     FOREVER_MS,
     LINK,
+    MAIL,
     OVER,
     STEPS,
     UNDO,
@@ -40,7 +43,6 @@ if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
 ACTIVE: Final = "runs.active"
-ASK_MAX_S: Final = 1.0
 PAGE_ENTRIES_MAX: Final = 200
 VALUE_BYTES_MAX: Final = 2000
 """A larger result of a step is replaced by the start of its `repr`."""
@@ -95,6 +97,8 @@ async def timeline_of(
         "answer_cut": is_cut,
         "delayed_until": None if rows else _delayed_until(group, id_, run),
         "traceback": _traceback_of(run.error) or None,
+        "unreceived": _unreceived(group, id_, rows),
+        "cancelled_children": timeline.cancelled_children,
         "generation": run.generation,
         "host": host,
         "now": timeline.wall(group.time.now_ms()),
@@ -102,6 +106,13 @@ async def timeline_of(
         "offset": first,
         "entries": entries,
     }
+
+
+def _unreceived(group: Group, id_: str, rows: dict[str, StepRow]) -> dict[str, int]:
+    """Count the messages that no `receive` has taken, by name."""
+    taken, sent = {row.mail for row in rows.values()}, group.machine.kv_rows(f"{id_}*", MAIL)
+    names = (codec.loads(message.value)[0] for message in sent if message.key not in taken)
+    return dict(Counter(filter(None, names)))
 
 
 def _delayed_until(group: Group, id_: str, run: RunRow) -> float | None:
@@ -145,12 +156,15 @@ class _Timeline:
         self._now_ms = group.time.now_ms()
         self._children: dict[str, list[str]] = {}
         """The IDs of the child runs, by the step that started them."""
+        self.cancelled_children: dict[str, float] = {}
         self._awaited: dict[str, int] = {}
         """The steps that only wait for a child, with their starts. The run may be unloaded."""
         for name, row in rows.items():
             link = link_of(row) if name.startswith(LINK) else None
             if link is not None and link.child and link.generation == run.generation:
                 self._children.setdefault(link.step, []).append(link.child)
+                if link.cancelled_ms:
+                    self.cancelled_children[link.child] = self.wall(link.cancelled_ms)
                 if name == LINK + link.step:
                     self._awaited[link.step] = link.at_ms
         if self._active is not None:

@@ -25,6 +25,14 @@ def show(run: Mapping[str, Any]) -> str:
         parts.append(f"delayed: it begins in {max(0.0, begins - run['now']):.1f} s")
     if warning := run.get("warning"):
         parts.append(line(f"warning: {warning}"))
+    unreceived = [f"{name} ({count})" for name, count in run.get("unreceived", {}).items()]
+    for title, names in (
+        ("waits at", run.get("waits_at")),
+        ("messages not received", unreceived),
+        ("cancelled child runs", run.get("cancelled_children")),
+    ):
+        if names:
+            parts.append(line(f"{title}: {', '.join(names)}"))
     if rows := [row for entry in run["entries"] for row in _rows(run, entry)]:
         parts.append(table(("START", "TOOK", "WHAT", "STATUS", "ATTEMPTS", "RESULT"), rows))
     if len(run["entries"]) < run["total"]:

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
 from functools import partial
+from itertools import chain, islice
 from types import FrameType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
@@ -23,6 +24,7 @@ from quorate.hosts.agents.runs.replay.stack_inspection import (
     has_own_events,
     inspect_caller,
     module_of,
+    waiting_lines,
 )
 from quorate.hosts.agents.runs.replay.tasks import (
     BlockedOn,
@@ -41,6 +43,7 @@ _EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
 _frame: Final = sys._getframe  # pyright: ignore[reportPrivateUsage]
+WAITING_LINES_MAX: Final = 10
 
 
 class _Gate(asyncio.Future[None]):
@@ -279,6 +282,11 @@ class BodyScheduler:
     @property
     def task_count(self) -> int:
         return len(self._strands)
+
+    def waits_at(self) -> list[str]:
+        """Return the first lines at which the body's tasks wait."""
+        lines = chain.from_iterable(map(waiting_lines, self._strands.values()))
+        return list(dict.fromkeys(islice(lines, WAITING_LINES_MAX)))
 
     def is_other_task(self, task_id: int) -> bool:
         """Return whether an unfinished task has this ID, and it is not the current one."""

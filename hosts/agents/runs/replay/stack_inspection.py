@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import lru_cache
+from pathlib import PurePath
 from types import FrameType
 from typing import Final
 
@@ -31,6 +33,15 @@ def _is_internal(module: str) -> bool | None:
     if module.startswith(_LOOPS):
         return None
     return module.startswith(_INTERNAL) and not module.startswith(_PART_OF_BODY)
+
+
+def waiting_lines(coroutine: object) -> Iterator[str]:
+    """Yield the lines outside quorate and asyncio at which a coroutine waits, outermost first."""
+    while frame := getattr(coroutine, "cr_frame", None):
+        if not module_of(frame).startswith((*_LOOPS, *_INTERNAL)):
+            code = frame.f_code
+            yield f"{PurePath(code.co_filename).name}:{frame.f_lineno} in {code.co_qualname}"
+        coroutine = getattr(coroutine, "cr_await", None)
 
 
 def has_own_events(frame: FrameType | None) -> bool:
