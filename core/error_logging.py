@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Generator, Hashable
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar, get_args
 
-from quorate.core.errors import QuorateError, Unavailable
+from quorate.core.clock import Scheduler
+from quorate.core.errors import AgentError, QuorateError, Unavailable
 
 # --------------------------------------------------------------------------------------------------
 # Reports errors that keep a background loop from making progress.
@@ -197,3 +199,67 @@ class LogThrottle(Generic[T]):
         if self._left_out is not None:
             self._log(self._rest(self._lines - self._lines_max, self._left_out))
         self._end, self._lines, self._left_out = None, 0, None
+
+
+# --------------------------------------------------------------------------------------------------
+# Logs and counts the failures of an application's work: runs, undos, jobs and messages.
+
+log = logging.getLogger("quorate.failures")
+
+Kind = Literal["runs", "undos", "jobs", "messages"]
+Cause = BaseException | str
+"""The exception, or its description if this process does not have it."""
+_Line = tuple[int, str, Cause]
+
+
+class FailureLog:
+    """The failures that one host or client reports."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._throttles: dict[tuple[str, str], LogThrottle[_Line]] = {}
+        self.totals: dict[Kind, int] = dict.fromkeys(get_args(Kind), 0)
+
+    def failed(self, kind: Kind, text: str, cause: Cause) -> None:
+        """Count and log work that will not be retried."""
+        self.totals[kind] += 1
+        self.write(kind, text, cause)
+
+    def attempt_failed(self, what: str, cause: Cause) -> None:
+        """Log a failed attempt at a lower level."""
+        self.write("attempts", f"an attempt of {what} failed", cause, logging.INFO)
+
+    def job_failed(self, queue: str, id_: str, cause: Cause, *, is_dead: bool = True) -> None:
+        """Log a job's dead letter or failed attempt. The leader counts the dead letters."""
+        if is_dead:
+            self.write("jobs", f"job {id_!r} of queue {queue!r} was dead-lettered", cause)
+        else:
+            self.attempt_failed(f"job {id_!r} of queue {queue!r}", cause)
+
+    def write(self, kind: str, text: str, cause: Cause, level: int = logging.ERROR) -> None:
+        """Log a failure without counting it. A flood hides no other kind or class of error."""
+        key = kind, type(cause).__name__
+        if key not in self._throttles:
+            self._throttles[key] = LogThrottle(_emit, _summary, self._scheduler.call_later)
+        if log.isEnabledFor(level):
+            self._throttles[key].line((level, text, cause))
+
+    def flush(self) -> None:
+        """Log the pending summaries."""
+        for throttle in self._throttles.values():
+            throttle.flush()
+
+
+def _emit(line: _Line) -> None:
+    level, text, cause = line
+    if isinstance(cause, AgentError) and cause.__cause__ is None:
+        text += f"\n{cause.traceback}"  # a decoded error has its first frames only as text
+    if isinstance(cause, str):
+        log.log(level, f"{text}: {cause}")
+    else:
+        log.log(level, text, exc_info=cause)
+
+
+def _summary(count: int, last: _Line) -> _Line:
+    level, text, cause = last
+    return level, f"{count:,} more of this kind failed; the last: {text}", cause

@@ -15,7 +15,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import PersistentErrors
+from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import (
     InvariantBroken,
     NotCommitted,
@@ -25,7 +25,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.failure_log import FailureLog
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions

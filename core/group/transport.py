@@ -11,9 +11,8 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import PersistentErrors
+from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import UsageError
-from quorate.core.failure_log import FailureLog
 from quorate.core.group.idempotency import IdempotentProposer
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.loop_guard import LoopGuard

@@ -79,9 +79,7 @@ class AgentComponents:
         self.directory = Directory(context.group, self.hosts, context.loop)
         self.lease = HostLease(context, self.classes)
         self.states = AgentStates(context, self.bindings)
-        self.dead_letters = DeadLetters(
-            context.settings.dead_letters_max, context.group.clock.wall, context.group.failures
-        )
+        self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group)
         self._add_activations(context)
         self._add_messaging(context)
         self._add_background_work(context, queues, topics)

@@ -152,12 +152,11 @@ _PERIOD: Final = [
 
 def _show_runs(body: Any, args: Namespace) -> str:
     columns = "id", "agent", "method", "status", "started", "age", "step", "attempts"
+    reasons = "suspended", "last_error", "error", "warning"
     rows = [{name: run.get(name) for name in columns} for run in body["runs"]]
     for row, run in zip(rows, body["runs"], strict=True):
         row["age"] = None if row["age"] is None else str(timedelta(seconds=row["age"]))
-        row["error"] = (
-            run["suspended"] or run.get("last_error") or run["error"] or run.get("warning")
-        )
+        row["error"] = next(filter(None, map(run.get, reasons)), None)
     return _show_page(body | {"runs": rows}, "runs", args.order)
 
 
@@ -307,7 +306,7 @@ async def get(call: Call, request: OneRun) -> dict[str, Any]:
     The result is in `answer` once the status is `done`. `not_undone` lists the steps that were not
     undone, and `suspended` says why the current code cannot replay the run.
     """
-    from quorate.hosts.agents.runs.position import ask_positions
+    from quorate.hosts.agents.runs.description import ask_positions
 
     await ask_positions(call.host.runtime.group, [run := await find(call, request)])
     return await described(run)

@@ -135,12 +135,7 @@ class RemoteCalls:
         self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""
         self._acknowledging = RedeliveryLoop(
-            self._now,
-            link.rng.random,
-            lambda: link.closed,
-            transport.error_log,
-            transport.failures,
-            link.timeout_s,
+            self._now, lambda: link.closed, transport, link.timeout_s
         )
         self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
@@ -281,7 +276,7 @@ class RemoteCalls:
                 error = await self._until_acknowledged(target, held, is_old=True)
             if error is not None:
                 text = f"tell {held.method} to agent {target!r} was dead-lettered"
-                self._acknowledging.failures.failed("messages", text, error)
+                self._acknowledging.transport.failures.failed("messages", text, error)
                 await self._keep_dead(target, held, error)
             line.popleft()
             self._release(len(held.body) + MESSAGE_BYTES)

@@ -12,9 +12,8 @@ from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
 from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
-from quorate.core.error_logging import PersistentErrors
+from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import UsageError
-from quorate.core.failure_log import FailureLog
 from quorate.core.group.group import ID_BITS
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer

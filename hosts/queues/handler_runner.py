@@ -32,7 +32,7 @@ from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.request_retries import with_retries
-from quorate.hosts.queues.worker_messages import View, dead_job_text
+from quorate.hosts.queues.worker_messages import View
 
 log = logging.getLogger("quorate.queues")
 
@@ -136,6 +136,7 @@ class Worker:
     def __init__(self, home: QueueRef, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
         self._home, self._limits, self._workers = home, limits, home.jobs.workers
         self._loop = asyncio.get_running_loop()
+        self._failures = home.transport.failures
         self._is_stopping = False
         self._idle: dict[asyncio.Task[Any], None] = {}
         """Slots without a job. A stop cancels them at once."""
@@ -256,7 +257,7 @@ class Worker:
                     transport.error_log, what, partial(transport.large.upload, result)
                 )
         except UsageError as error:
-            transport.failures.write("jobs", dead_job_text(self._home.name, job.id), error)
+            self._failures.job_failed(self._home.name, job.id, error)
             return "give up", _text(error)
 
     @contextmanager
@@ -311,12 +312,9 @@ class Worker:
         threads = threads and [thread for thread in threads if not thread.done()]
         # With running threads, the report goes through `Jobs.settle`, which logs it.
         if verdict[0] in ("fail", "give up") and not threads:
-            failures, queue = self._home.transport.failures, self._home.name
             cause = (None if work.cancelled() else work.exception()) or verdict[1]
-            if verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1:
-                failures.write("jobs", dead_job_text(queue, job.id), cause)
-            else:
-                failures.attempt_failed(f"job {job.id!r} of queue {queue!r}", cause)
+            is_dead = verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1
+            self._failures.job_failed(self._home.name, job.id, cause, is_dead=is_dead)
         return verdict, threads
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:

@@ -36,14 +36,7 @@ from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
 from quorate.hosts.queues.legacy_workers import LegacyWorkers
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
-from quorate.hosts.queues.worker_messages import (
-    CALL_S,
-    PutOptions,
-    Report,
-    View,
-    dead_job_text,
-    size_of,
-)
+from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View, size_of
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
 
@@ -325,11 +318,9 @@ class Jobs:
             )
         if report[2] in ("fail", "give up") and (stored := self._find(queue, id_)):
             row, why, group = stored[0], report[3], self._group
-            if row.status != "failed":
-                group.failures.attempt_failed(f"job {id_!r} of queue {queue!r}", why)
-            elif row.token == token and why.startswith(row.errors[-1]):  # it came in time
-                if self._logged_takes.begins((queue, id_, token), group.clock.monotonic()):
-                    group.failures.write("jobs", dead_job_text(queue, id_), why)
+            was_accepted = row.token == token and row.errors and why.startswith(row.errors[-1])
+            if was_accepted and self._logged_takes.begins((id_, token), group.clock.monotonic()):
+                group.failures.job_failed(queue, id_, why, is_dead=row.status == "failed")
 
     async def _report_batch(self, key: BatchKey, sent: list[Report], left_s: float) -> list[bool]:
         """Return whether each report came in time."""

@@ -55,11 +55,6 @@ class Source(Protocol):
     async def get(self, left_s: float, queue: str, id_: str) -> View: ...
 
 
-def dead_job_text(queue: str, id_: str) -> str:
-    """Return the log message of a dead letter."""
-    return f"job {id_!r} of queue {queue!r} was dead-lettered"
-
-
 def size_of(report: Report) -> int:
     """Return about how many bytes a report adds to a command."""
     payload = report[3]

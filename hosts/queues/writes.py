@@ -20,7 +20,7 @@ from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.hosts.queues.worker_messages import CALL_S, Report, dead_job_text, size_of
+from quorate.hosts.queues.worker_messages import CALL_S, Report, size_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -154,7 +154,7 @@ class Writes:
         """Count a dead letter. Log it too, unless it was logged with the report that caused it."""
         self._group.failures.totals["jobs"] += 1
         if new.deaths > old.deaths or new.failures == old.failures:
-            self._group.failures.write("jobs", dead_job_text(queue, id_), new.errors[-1])
+            self._group.failures.job_failed(queue, id_, new.errors[-1])
 
     def is_due(self) -> bool:
         """Return whether `sweep` has work."""

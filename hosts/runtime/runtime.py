@@ -592,6 +592,7 @@ class Runtime(Hooks):
         If `failure` is given, calls raise it. Safe to call twice.
         """
         self._quiet = True
+        self.group.failures.flush()
         self.reporter.on_end(failure)
         self._tasks.cancel()
         self.stall_monitor.stop()

@@ -15,14 +15,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, NamedTuple
 
-from quorate.core.failure_log import Cause
+from quorate.core.error_logging import Cause
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.topics import attempts, dead_letters, rows
-from quorate.hosts.topics.attempts import Claim
+from quorate.hosts.topics.attempts import HOST_LOST, Claim, FailedAttempt
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
 from quorate.hosts.topics.consumers import ALONE_S, Consumers, Process, Taken
 from quorate.hosts.topics.group_index import GroupIndex
@@ -64,7 +64,6 @@ class Round:
         """What is written instead if another process was first."""
         self.taken: list[Taken] = []
         self.dead: list[tuple[Row, str, Cause]] = []
-        self.retried: list[tuple[Row, Cause]] = []
         self.is_closed = False
         """Nothing more is handed out, because a suspect runs or is about to."""
 
@@ -347,10 +346,8 @@ class GroupConsumer(Consumers):
             after = attempts.handed_back(claim)
         else:
             after = attempts.failed(claim, failure, now_ms, self.background.group.rng.random())
-            cause = failure.trace or failure.cause
             if after is None:
-                return self._dead_letter(claim, failure.row, failure.why, cause, plan)
-            plan.retried.append((failure.row, cause))
+                return self._dead_letter(claim, failure, plan)
         return self._put_back(after, failure.row if failure else None, plan)
 
     def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
@@ -360,7 +357,7 @@ class GroupConsumer(Consumers):
         else:
             after = attempts.taken_over(claim, retry, now_ms, self.background.group.rng.random())
             if after is None:
-                return self._dead_letter(claim, row, attempts.HOST_LOST, attempts.HOST_LOST, plan)
+                return self._dead_letter(claim, FailedAttempt(HOST_LOST, retry, row), plan)
         return self._put_back(after, row, plan)
 
     def _put_back(self, claim: Claim, row: Row | None, plan: Round) -> list[Command]:
@@ -372,9 +369,8 @@ class GroupConsumer(Consumers):
             writes.append(dead_letters.copied(key, row))
         return writes
 
-    def _dead_letter(
-        self, claim: Claim, row: Row, why: str, cause: Cause, plan: Round
-    ) -> list[Command]:
+    def _dead_letter(self, claim: Claim, failure: FailedAttempt, plan: Round) -> list[Command]:
+        row, why, cause = failure.row, failure.why, failure.trace or failure.cause
         now_ms = self.background.group.time.now_ms()
         entry = dead_letters.Entry(self._name, self._pattern.text, claim.attempts, why, now_ms)
         plan.copied_bytes += len(row.value)
@@ -428,7 +424,4 @@ class GroupConsumer(Consumers):
     def _hand_out(self, plan: Round) -> None:
         for row, why, cause in plan.dead:
             self._host.give_up(row, why, cause)
-        for row, cause in plan.retried:
-            what = f"message {row.id} of topic {row.topic!r} in group {self._name!r}"
-            self.background.group.failures.attempt_failed(what, cause)
         self._give(plan.taken)

@@ -193,6 +193,8 @@ class Member:
             return
         if cause is not None and isinstance(held, Row):
             share.failed[self._position] = FailedAttempt(cause, self.retry, held)
+            what = f"message {held.id} of topic {held.topic!r}"
+            share.process.transport.failures.attempt_failed(what, cause)
         share.on_released(self._position)
 
     async def done(self) -> None:

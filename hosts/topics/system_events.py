@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from quorate.core import codec, tracing
+from quorate.core.error_logging import Cause
 from quorate.core.errors import OutcomeUnknown
-from quorate.core.failure_log import Cause
 from quorate.core.machine.records import Event
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step

@@ -8,6 +8,7 @@ import pytest
 
 from tests.browser import chromium, window
 from tests.hosts.agents.runs.orders import CALLS, Orders
+from tests.hosts.operate.failures import Stuck, line_of, start_stuck
 from tests.live.dashboard_shop import AGAIN, ODD, TOKENS, shop
 from tests.live.support import PHONE, Reader
 
@@ -204,3 +205,33 @@ async def test_the_dashboard_shows_runs_charts_and_events(tmp_path):
         runs = the_list, single_runs, *slow, awkward_runs, parents_and_children
         for scene in (*runs, charts_and_events):
             await scene(reader, cluster, expect)
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_the_list_leads_to_the_cause_of_three_stuck_runs(tmp_path):
+    async with window(chromium()) as tabs, shop(tmp_path) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Stuck)
+            await host.agents.ready(120)
+        a = cluster.hosts["a"]
+        agent = await start_stuck(a)
+        await a.runs.start(agent.parent(), request_id="parent", retry=AGAIN)
+        reader = Reader(await tabs.new_page())
+        await reader.page.goto(f"http://{a.admin_address}/")
+        await reader.signs_in(TOKENS["read"])
+        await reader.sees("#view", "Failed runs1")
+        await reader.looks("failures")
+        await reader.presses("nav a", "Runs")
+        for text in ("charge", "attempts", "ConnectionError: the bank is down"):
+            await reader.sees("[id='row failing']", text)
+        await reader.sees("[id='row hanging']", line_of("hanging"))
+        await reader.sees("[id='row misspelt']", "receive approved")
+        for id_, cause in (
+            ("failing", "the bank is down"),
+            ("hanging", "Waits at" + line_of("hanging")),
+            ("parent", "Cancelled children"),
+            ("misspelt", "Not receivedaproved"),
+        ):
+            await reader.presses(f"[id='row {id_}'] a", id_)
+            await reader.sees("#one", cause)
+        await reader.looks("run-stuck")

@@ -11,8 +11,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from quorate.core.error_logging import Cause
 from quorate.core.errors import NotFound, Refused, UsageError
-from quorate.core.failure_log import Cause, FailureLog
+from quorate.core.group.transport import GroupTransport
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.message import Message
 
@@ -113,10 +114,10 @@ def find_letter(letters: Iterable[DeadLetter], id_: str) -> DeadLetter:
 
 
 class DeadLetters:
-    """The last `kept_max` dead letters of a host. `total` counts all. `now()` gives Unix time."""
+    """The last `kept_max` dead letters of a host. `total` counts all."""
 
-    def __init__(self, kept_max: int, now: Callable[[], float], failures: FailureLog) -> None:
-        self._now, self._failures = now, failures
+    def __init__(self, kept_max: int, group: GroupTransport) -> None:
+        self._now, self._failures = group.clock.wall, group.failures
         self._kept: deque[DeadLetter] = deque(maxlen=kept_max)
         self.total = 0
         self._last_loss: DeadLetter | None = None

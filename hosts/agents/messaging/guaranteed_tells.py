@@ -30,8 +30,8 @@ from quorate.core.errors import (
     Stopped,
     UnknownClass,
 )
-from quorate.core.failure_log import FailureLog
 from quorate.core.group.task_set import TaskSet
+from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry, backoff_s
@@ -55,7 +55,6 @@ from quorate.hosts.model.names import home_of
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
-    from quorate.core.error_logging import PersistentErrors
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
@@ -77,10 +76,8 @@ class RedeliveryLoop(NamedTuple):
     """The retry loop of one host or client."""
 
     now: Callable[[], float]
-    jitter: Callable[[], float]
     stopped: Callable[[], bool]
-    error_log: PersistentErrors
-    failures: FailureLog
+    transport: GroupTransport
     timeout_s: float
 
     async def deliver(
@@ -107,6 +104,7 @@ class RedeliveryLoop(NamedTuple):
         what = f"the delivery of messages to agent {target!r}"
         options = {**options, GUARANTEED: 1}
         failures = undelivered = 0
+        error_log, jitter = self.transport.error_log, self.transport.rng.random
         while not self.stopped():
             attempt_at = self.now()
             try:
@@ -118,27 +116,26 @@ class RedeliveryLoop(NamedTuple):
             except QuorateError as error:
                 is_missing = isinstance(error, AgentNotFound | UnknownClass)
                 if was_attempt(error):
-                    self.error_log.succeeded(what)
+                    error_log.succeeded(what)
                     undelivered = 0
-                    failures, wait_s = after_failure(error, failures, retry, self.jitter())
-                    if wait_s is not None:
-                        self.failures.attempt_failed(f"a tell to agent {target!r}", error)
+                    failures, wait_s = after_failure(error, failures, retry, jitter())
+                    self.transport.failures.attempt_failed(f"a tell to agent {target!r}", error)
                 elif is_missing and self.now() - sent_at >= NOBODY_S:
                     wait_s = None
                 else:
-                    self.error_log.ended(what, error)
+                    error_log.ended(what, error)
                     undelivered += 1
                     wait_s = backoff_s(undelivered, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S)
                     waited_s = self.now() - attempt_at
                     if isinstance(error, OutcomeUnknown):
                         options = self._with_more_time(options, waited_s)
                         if RESENT not in options:
-                            options = {**options, RESENT: self.jitter().hex()}
+                            options = {**options, RESENT: jitter().hex()}
                 if wait_s is None:
-                    self.error_log.succeeded(what)
+                    error_log.succeeded(what)
                     return error
             await asyncio.sleep(wait_s)
-        self.error_log.succeeded(what)
+        error_log.succeeded(what)
         return None
 
     def _with_more_time(self, options: dict[str, Any], waited_s: float) -> dict[str, Any]:
@@ -235,14 +232,8 @@ class GuaranteedSender:
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
         self._waiting = self._waiting_bytes = 0
         self._stopped = False
-        self._acknowledging = RedeliveryLoop(
-            self._group.clock.monotonic,
-            self._group.rng.random,
-            lambda: self._stopped,
-            context.error_log,
-            self._group.failures,
-            context.settings.timeout_s,
-        )
+        now, timeout_s = self._group.clock.monotonic, context.settings.timeout_s
+        self._acknowledging = RedeliveryLoop(now, lambda: self._stopped, self._group, timeout_s)
 
     def tell(
         self,

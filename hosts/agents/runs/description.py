@@ -1,33 +1,98 @@
-"""Builds the result of `Run.describe` from this host's local copy."""
+"""Describes a run, including its position: its current step, and the lines at which its body waits.
+
+A step leaves no row when it starts, so the host that has a run in memory is asked:
+
+    runs.positions [run IDs] -> {run ID: the fields of `Position`}
+
+The transaction that unloads a run stores its position.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
+from quorate.core.errors import QuorateError
+from quorate.core.machine import commands
+from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.hosts.agents.runs import rows
 from quorate.hosts.agents.runs.child_links import described_children
 from quorate.hosts.agents.runs.concurrency_keys import place_of
 from quorate.hosts.agents.runs.counters import count_steps
-from quorate.hosts.agents.runs.position import Position
-from quorate.hosts.agents.runs.rows import (
-    OVER,
-    STEPS,
-    WARNING,
-    RunRow,
-    read_step,
-    step_key,
-    type_of,
-)
+from quorate.hosts.agents.runs.index import SLICE_RUNS
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
+    from quorate.core.machine.machine import Machine
+    from quorate.hosts.agents.runs.run import Run
+
+POSITIONS: Final = "runs.positions"
+ASK_MAX_S: Final = 1.0
+REPORT_VALID_S: Final = 5.0
+"""How long a handle shows the position that a host has reported."""
+
+
+class Position(NamedTuple):
+    """Where a run stands. `Run.describe` and `Run.timeline` explain the fields."""
+
+    step: str | None = None
+    attempts: int | None = None
+    last_error: str | None = None
+    waits_at: Sequence[str] = ()
+
+    def put(self, id_: str) -> commands.Command:
+        """Return the write that stores it for a run that is being unloaded."""
+        row = rows.StepRow(0, 0, 0, "", codec.encode_value(list(self))).encode()
+        return commands.put(rows.step_key(id_, rows.POSITION), rows.stamped(row), ns=rows.STEPS)
+
+
+def stored_position(machine: Machine, id_: str, agent: str) -> Position:
+    """Return the position of an unloaded run, or else that of a step with failed attempts."""
+    listed = machine.kv_get(rows.open_key(agent, id_), OPEN_RUNS)
+    record = machine.kv_get(rows.step_key(id_, rows.POSITION), rows.STEPS)
+    is_current = listed and record and listed.mod_revision == record.mod_revision  # not woken since
+    if record and is_current and (row := rows.read_step(record.value)):
+        return Position(*codec.decode_value(row.value)[: len(Position._fields)])
+    prefix = rows.step_key(id_, rows.FAILED)
+    for record in machine.kv_rows(prefix, rows.STEPS):
+        if (row := rows.read_step(record.value)) and row.failed:
+            attempts, _, _, error, *_ = row.failed[-1]
+            return Position(record.key[len(prefix) :].removeprefix(rows.OWN), attempts, error)
+    return Position()
+
+
+async def ask_positions(group: Group, runs: Sequence[Run[Any]]) -> None:
+    """Give each handle of an open run the position that the run's host reports."""
+    ids_by_host, reported = dict[str, list[str]](), dict[str, list[Any]]()
+    for number, handle in enumerate(runs, 1):
+        record = group.machine.kv_get(handle.id, rows.RUNS)
+        run = record and rows.read_run(record.value)
+        if run and run.status not in rows.OVER and (agent := group.machine.agent(run.agent)):
+            ids_by_host.setdefault(agent.host, []).append(handle.id)
+        if number % SLICE_RUNS == 0:
+            await asyncio.sleep(0)
+
+    async def ask(host: str, ids: list[str]) -> None:
+        with suppress(QuorateError):  # it is unreachable, or runs an earlier release
+            for at in range(0, len(ids), SLICE_RUNS):
+                batch = ids[at : at + SLICE_RUNS]
+                reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))
+
+    await asyncio.gather(*(ask(host, ids) for host, ids in ids_by_host.items() if host))
+    until = group.clock.monotonic() + REPORT_VALID_S
+    for handle in runs:
+        fields = reported.get(handle.id, [])[: len(Position._fields)]
+        handle._reported = (Position(*fields), until) if fields else None  # pyright: ignore[reportPrivateUsage]
 
 
 def describe_run(
-    group: Group, id_: str, run: RunRow, status: str, position: Position
+    group: Group, id_: str, run: rows.RunRow, status: str, position: Position
 ) -> dict[str, Any]:
     """Return the fields of `Run.describe`, except for `not_undone`."""
-    is_open = run.key and run.status not in OVER
+    is_open = run.key and run.status not in rows.OVER
     place = place_of(group.machine, id_) if is_open else None
     return {
         "id": id_,
@@ -41,20 +106,20 @@ def describe_run(
         "steps": count_steps(group, id_),
         "key": run.key or None,
         "queued": place is not None and bool(place.position),
-        "error_type": None if run.error is None else type_of(run.error),
+        "error_type": None if run.error is None else rows.type_of(run.error),
         "parent": run.parent[0] if run.parent else None,
         "children": described_children(group.machine, id_),
         "warning": _warning(group, id_, run),
-        "age": None if run.status in OVER else max(0, group.time.now_ms() - run.at_ms) // 1000,
+        "age": None if run.status in rows.OVER else max(0, group.time.now_ms() - run.at_ms) // 1000,
         "step": position.step,
         "attempts": position.attempts,
         "last_error": position.last_error,
     } | ({"answer_note": run.note} if run.note else {})
 
 
-def _warning(group: Group, id_: str, run: RunRow) -> str | None:
-    if run.status not in OVER and group.machine.agent(run.agent) is None:
+def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
+    if run.status not in rows.OVER and group.machine.agent(run.agent) is None:
         return f"agent {run.agent!r} does not exist"
-    row = group.machine.kv_get(step_key(id_, WARNING), STEPS)
-    step = None if row is None else read_step(row.value)
+    row = group.machine.kv_get(rows.step_key(id_, rows.WARNING), rows.STEPS)
+    step = None if row is None else rows.read_step(row.value)
     return None if step is None else codec.decode_value(step.value)

@@ -27,9 +27,9 @@ from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.agents.runs.child_links import open_children
 from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps
 from quorate.hosts.agents.runs.continue_as_new import start_next_generation
+from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.executor import JournalChanged, LiveExecutor
 from quorate.hosts.agents.runs.output import EventChannel
-from quorate.hosts.agents.runs.position import Position
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import labels
 from quorate.hosts.agents.runs.replay.interface import Outcome
@@ -104,6 +104,8 @@ class RunExecution:
         self._executor: LiveExecutor | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self._unfinished = ""
+        self._error: BaseException | None = None
+        """What the body has raised."""
         outside = current_turn.set(None)
         try:
             self._task = start_task(self._context.loop, self._live(), name=f"run {self.id}")
@@ -132,7 +134,6 @@ class RunExecution:
         if journal.is_of_earlier_incarnation():
             died = f"agent {journal.run.agent!r} died while run {self.id!r} was open"
             await self._work.children.cancel_all()
-            self._log_failure(died)
             await self._end("failed", error=error_parts(AgentNotFound(died)))
             return
         if CONTINUE in journal.steps:
@@ -151,9 +152,8 @@ class RunExecution:
         elif outcome.arguments is None and await self._takes_late_message(body):
             self.has_continued = True
         elif outcome.error is not None:
-            await self._fail(
-                body, self._failed(body, outcome, self._why(outcome.error)), outcome.error
-            )
+            self._error = outcome.error
+            await self._fail(body, self._failed(body, outcome, self._why(outcome.error)))
         elif outcome.arguments is not None:
             await journal.keep_step(CONTINUE, journal.plain_row(outcome.arguments))
             await self._continue()
@@ -287,31 +287,31 @@ class RunExecution:
         causes = unhandled_failures(self.journal.steps, outcome.causes, position, handled=handled)
         return run._replace(error=with_traceback(error), causes=causes, suspended="")
 
-    async def _fail(
-        self, body: Body | None, run: RunRow, error: BaseException | None = None
-    ) -> None:
+    async def _fail(self, body: Body | None, run: RunRow) -> None:
         journal, failure = self.journal, run.error
         assert failure is not None
-        cancelled = run.cancelled and failure[0] == Cancelled.__name__
-        if journal.run.error is None and not cancelled:  # not after the undos, which can take hours
-            self._log_failure(error or failure[1])
         undos = {} if body is None else body.undos
         if steps_to_undo(journal, undos) or open_children(self._context.group.machine, self.id):
             if journal.run.error is None:
-                await journal.keep(RUNS, self.id, run.encode())
+                await self._keep(run)
             await self._work.children.cancel_all()
         failure = await undo_steps(self.activation, journal, self._work, undos, failure)
-        await self._end("cancelled" if cancelled else "failed", error=failure, causes=run.causes)
+        await self._end(
+            "cancelled" if _was_cancelled(run) else "failed", error=failure, causes=run.causes
+        )
 
-    def _log_failure(self, cause: BaseException | str) -> None:
-        run = self.journal.run
-        text = f"run {self.id!r} ({run.method} of agent {run.agent!r}) failed"
-        self._context.group.failures.failed("runs", text, cause)
+    async def _keep(self, run: RunRow) -> None:
+        """Commit the run's row, and log its failure if this commit is the first to record it."""
+        had_failed = self.journal.run.error is not None
+        await self.journal.keep(RUNS, self.id, run.encode())
+        if run.error is not None and not had_failed and not _was_cancelled(run):
+            text = f"run {self.id!r} ({run.method} of agent {run.agent!r}) failed"
+            self._context.group.failures.failed("runs", text, self._error or run.error[1])
 
     async def _end(self, status: str, **fields: Any) -> None:
         now_ms = self.journal.now_ms()
         row = self.journal.run._replace(status=status, changed_ms=now_ms, suspended="", **fields)
-        await self.journal.keep(RUNS, self.id, row.encode())
+        await self._keep(row)
         self._note_end(row)
 
     def _large_answer_writes(self, outcome: Outcome, reference: bytes) -> list[list[Any]]:
@@ -423,3 +423,7 @@ class RunExecution:
         if self._body is not None and self._body.sequencer.task is not None:
             tasks.append(self._body.sequencer.task)
         await asyncio.wait(tasks, timeout=STOP_WITHIN_S)
+
+
+def _was_cancelled(run: RunRow) -> bool:
+    return run.cancelled and run.error is not None and run.error[0] == Cancelled.__name__

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
+from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.function_refs import reference
-from quorate.hosts.agents.runs.position import Position
 from quorate.hosts.agents.runs.rows import FOREVER_MS, WARNING, StepRow, kind_of
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active

@@ -14,6 +14,7 @@ from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.core.pagination import Page, PageBudget
 from quorate.core.value_checks import check_text
 from quorate.hosts.agents.runs.child_links import described_children
+from quorate.hosts.agents.runs.description import ask_positions
 from quorate.hosts.agents.runs.index import (
     END_MS,
     SLICE_RUNS,
@@ -25,7 +26,6 @@ from quorate.hosts.agents.runs.index import (
     id_of,
     position_of,
 )
-from quorate.hosts.agents.runs.position import ask_positions
 from quorate.hosts.agents.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.sliced_pages import Slices, read_in_slices

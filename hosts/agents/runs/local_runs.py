@@ -23,9 +23,9 @@ from quorate.core.tracing import capture
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
+from quorate.hosts.agents.runs.description import POSITIONS
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.position import POSITIONS
 from quorate.hosts.agents.runs.retention import closing
 from quorate.hosts.agents.runs.rows import (
     MAIL,

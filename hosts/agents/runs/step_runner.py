@@ -8,7 +8,6 @@ then on its result is recorded, so that it can be undone.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Token
 from functools import partial
@@ -23,8 +22,8 @@ from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
+from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
-from quorate.hosts.agents.runs.position import Position
 from quorate.hosts.agents.runs.result_metadata import note_of
 from quorate.hosts.agents.runs.rows import NOT_RECORDED, OWN, STEPS, UNDO, StepRow, step_key
 from quorate.hosts.agents.runs.step_gate import StepGate, step_owner
@@ -238,6 +237,7 @@ class StepRunner:
                     break
                 if task.cancelling():  # reliable, because no user code runs in this task
                     raise asyncio.CancelledError from error
+                self._context.group.failures.attempt_failed(self.describe(job), error)
                 if retry is not None and not job.has_returned:
                     after = after_failure(
                         error, job.failures, retry, self._context.group.rng.random()
@@ -247,7 +247,6 @@ class StepRunner:
                         began_ms, job.attempt_ms = job.attempt_ms, 0
                         if after.failures > job.failures:
                             number, job.failures = job.attempt_number, after.failures
-                            self._context.group.failures.attempt_failed(self.describe(job), error)
                             await self._keep_attempt(job, number, error, began_ms, after.wait_s)
                         self.release(job)
                         if job.guard is not None:
@@ -264,11 +263,8 @@ class StepRunner:
     def _on_failed(self, job: RunningStep, error: BaseException) -> None:
         if job.has_returned and job.call.undo is not None:
             self.unrecorded[job.name] = job.result
-        failures, text = self._context.group.failures, f"{self.describe(job)} failed"
         if job.name.startswith(UNDO) and not job.call.is_internal:  # a child logs its own undos
-            failures.failed("undos", text, error)
-        else:  # the body may handle the error
-            failures.write("attempts", text, error, logging.INFO)
+            self._context.group.failures.failed("undos", f"{self.describe(job)} failed", error)
 
     def describe(self, job: RunningStep) -> str:
         """Name a step or an undo for a person."""

@@ -18,7 +18,7 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.child_links import link_of
-from quorate.hosts.agents.runs.position import ASK_MAX_S
+from quorate.hosts.agents.runs.description import ASK_MAX_S
 from quorate.hosts.agents.runs.rows import (
     FAILED,
     FOREVER_MS,

@@ -12,6 +12,7 @@ import pytest
 
 import quorate
 from tests.chaos.virtual.poison import Farm, real_wait
+from tests.hosts.operate.failures import failures as failures
 
 RETRY = quorate.Retry(3, delay=0.2)
 LIMIT_S = 8
@@ -185,8 +186,11 @@ def starts_until_dead_lettered(kind, failure):
 
 @pytest.mark.parametrize("failure", STARTS)
 @pytest.mark.parametrize("kind", KINDS)
-def test_attempts_counted_and_final_state(kind, failure):
+def test_attempts_counted_and_final_state(kind, failure, failures):
     starts = starts_until_dead_lettered(kind, failure)
+    assert len(failures()) == {"undo": 2, "child": 0}.get(kind, 1)  # an undo's run fails too
+    if failure == "raises" and kind != "child":
+        assert "in act" in failures()[-1]
     assert len(starts) == STARTS[failure][KINDS.index(kind)]
     if failure == "is told to wait four times":
         assert 12 <= starts[4] - starts[0] < 15

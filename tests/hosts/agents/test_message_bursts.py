@@ -7,9 +7,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.error_logging import FailureLog
 from quorate.hosts.agents.activation import mailbox
 from quorate.hosts.agents.messaging import guaranteed_tells, outbox, route_flushes, routing
-from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.hooks import AgentHooks
@@ -312,7 +312,7 @@ def test_a_tell_that_expires_in_the_mailbox_is_noticed(monkeypatch):
 
 
 def test_a_silent_loss_is_noticed(monkeypatch, caplog):
-    monkeypatch.setattr(DeadLetters, "log_losses", lambda *_: None)
+    monkeypatch.setattr(FailureLog, "failed", lambda *_: None)
     with pytest.raises(AssertionError):
         run_test(test_tells_that_a_stop_discards_are_logged, caplog=caplog)
 
