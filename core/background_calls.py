@@ -1,4 +1,4 @@
-"""Slows background work down under overload: its refused calls wait, and are sent again.
+"""Delays background work instead of failing it: its refused or unanswered calls are sent again.
 
 Steps, bodies, jobs and handlers mark their context. Only the outermost call of an operation resends
 it, because only that call knows whether the user has set a timeout.
@@ -15,14 +15,15 @@ from itertools import count
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from quorate.core.errors import Overloaded
+from quorate.core.errors import Overloaded, RemovedFromCluster, StartFailed, Stopped, Unavailable
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
-from quorate.core.retry import DELAY_MAX_S, backoff_s
+from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
 
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 BACKOFF_FIRST_S: Final = 0.1
+UNANSWERED_BACKOFF_MAX_S: Final = 1.0
 
 
 class BackgroundWork(NamedTuple):
@@ -99,3 +100,40 @@ def resends_refusals(method: F) -> F:
         return await resend(method, *args, **options)
 
     return cast(F, call)
+
+
+async def until_answered(
+    call: Callable[[], Awaitable[R]],
+    *,
+    has_timeout: bool = False,
+    is_answered: Callable[[], bool] = bool,
+) -> R:
+    """Repeat an idempotent call of a run until the cluster answers.
+
+    Args:
+        call: Makes the call, always under the same request ID.
+        has_timeout: Whether the user has limited the call's time. Like a full queue, that ends the
+            call only while it has certainly had no effect.
+        is_answered: Returns whether the last error came from the user's own code.
+
+    Returns:
+        The result of the call.
+
+    Raises:
+        QuorateError: The answer is an error, or the caller's host has stopped.
+    """
+    failures = count(1)
+    with OutcomeTracker() as outcome:
+        while True:
+            try:
+                return await call()
+            except (Stopped, RemovedFromCluster, StartFailed):
+                raise
+            except Unavailable as error:
+                has_timed_out = has_timeout and error.outcome == "not_applied"
+                is_refused = has_timed_out or isinstance(error, Overloaded)
+                if is_answered() or (is_refused and not outcome.may_be_applied):
+                    raise
+                outcome.record(error)
+            wait_s = backoff_s(next(failures), BACKOFF_FIRST_S, UNANSWERED_BACKOFF_MAX_S)
+            await asyncio.sleep(wait_s)

@@ -197,8 +197,8 @@ class AgentComponents:
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)
         self.run_index = RunIndex(context.group)
-        self.runs = Runs(context, self.local_runs, self.schedules, self.directory, self.run_index)
-        self.calls.runs = self.runs
+        run_parts = context, self.local_runs, self.schedules, self.directory, self.run_index
+        self.runs, self.calls.runs = Runs(*run_parts), Runs(*run_parts, starts_children=True)
         self.job_outbox = JobOutbox(context, queues)
         self.admissions = Admissions(context)
         self.run_collector = RunCollector(context)

@@ -17,7 +17,7 @@ from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.turn import Turn
 
 GUARANTEED: Final = "guaranteed"
-"""The option of an ask that carries a guaranteed tell. Earlier releases ignore it."""
+"""Marks a guaranteed tell, or a run's `exactly_once` ask. Earlier releases ignore this option."""
 RESENT: Final = "resent"
 """An option that identifies a guaranteed tell whose earlier attempt may have crashed a host."""
 _COUNTS: Final = "_quorate_counts"

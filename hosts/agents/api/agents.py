@@ -831,7 +831,7 @@ class Agents(PublicApi):
 
     @property
     def runs(self) -> Runs:
-        """The same as `host.runs`. With it, a durable method starts a child run without waiting."""
+        """Like `host.runs`, but a run that a durable method starts with it is a child run."""
         return cast("Runs", self._calls.runs)
 
     def queue(

@@ -10,14 +10,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.background_calls import background, resend
+from quorate.core.background_calls import background, resend, until_answered
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
 from quorate.core.value_checks import are_simple
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
@@ -106,6 +108,7 @@ class AskRetry:
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.is_backing_off = False
+        self.has_failed_in_method = False
         self.outcome = OutcomeTracker()
         """For a cancellation between attempts, which `Retry.request` cannot report."""
 
@@ -155,6 +158,7 @@ class AskRetry:
         """Record an attempt that may be followed by another."""
         self.outcome.record(error)
         self.is_backing_off = True
+        self.has_failed_in_method |= was_attempt(error)
         if self.stopping:
             self._end_cancelled()
 
@@ -239,8 +243,10 @@ class AskRetries:
             timeout_s, chance = timeout or self._timeout_s, self._rng.random
             return retry.request(attempt, request_id=call.id, timeout_s=timeout_s, chance=chance)
 
-        work = self._repeat(call, attempts, options.get("timeout"))
-        call.task = start_task(self._loop, work, name=f"{method} of {target}")
+        answer = partial(resend, attempts, timeout=options.get("timeout"))
+        if GUARANTEED in sent:  # see `ask_options`
+            answer = partial(until_answered, answer, is_answered=lambda: call.has_failed_in_method)
+        call.task = start_task(self._loop, self._repeat(call, answer), name=f"{method} of {target}")
         self._calls.add(call)
         call.task.add_done_callback(lambda _: self._calls.discard(call))
         return call
@@ -253,11 +259,9 @@ class AskRetries:
             sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S
         return sent
 
-    async def _repeat(
-        self, call: AskRetry, attempts: Callable[..., Awaitable[Any]], timeout: float | None
-    ) -> None:
+    async def _repeat(self, call: AskRetry, answer: Callable[[], Awaitable[Any]]) -> None:
         try:
-            value = await resend(attempts, timeout=timeout)
+            value = await answer()
         except Exception as error:
             call.end(error)
         else:

@@ -17,6 +17,7 @@ from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import is_stoppable
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.message import PATIENT
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -60,7 +61,8 @@ class CallDeadlines:
         """Apply the method's terms to an incoming ask. Returns False if it must not be queued."""
         method = activation.cls.methods.get(message.method)
         options = message.options or {}
-        if GUARANTEED in options and method is None:  # the sender waits a while for a deploy
+        # The sender of a tell waits a while for a deploy.
+        if GUARANTEED in options and method is None and PATIENT not in options:
             text = f"agent {activation.name!r} has no method {message.method!r:.60}"
             message.fail(AgentNotFound(text))
             return False

@@ -20,8 +20,9 @@ if TYPE_CHECKING:
 
 To = tuple["Calls", str, str, Named | None]
 """(this host's `Calls`, agent name, method, options)"""
-StartChild = Callable[[str, float, str, int], Awaitable[bool]]
-"""Takes a run's ID, delay, key and key limit. Returns False if the run is not a child."""
+StartChild = Callable[[str, float, str, int, bool], Awaitable[str]]
+"""Takes a run's given ID, delay, key and key limit, and whether it is independent. Returns its ID,
+or "" if the calling run does not record this start."""
 
 
 class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):

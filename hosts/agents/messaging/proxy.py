@@ -131,11 +131,13 @@ class Asks(_Names):
 
     def _method(self, method: str) -> Any:
         ask, name, options = self._calls.ask, self._name, self._asked(method)
-        interceptor = self._calls.interceptor
+        to, interceptor = (self._calls, name, method, options), self._calls.interceptor
 
         def send(*args: Any, **kwargs: Any) -> Pending:
-            if interceptor.is_in_run() and self._is_durable(method):
-                interceptor.check_unrecorded(name, method, options, "proxy.ask")
+            if interceptor.is_in_run() and (
+                handle := interceptor.ask_once(to, args, kwargs, durable=self._is_durable(method))
+            ):
+                return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
             sent = {**RESEND_REFUSALS, **(options or {})} if background.get() else options
             return Pending(ask(name, method, args, kwargs, sent))
@@ -162,6 +164,8 @@ class AgentProxy(_Names):
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
+            if options and "delivery" in options and interceptor.is_recorded_ask(options):
+                return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
             if background.get():
                 return await Invocation(to, args, kwargs)
             message = ask(name, method, args, kwargs, options)

@@ -84,7 +84,8 @@ class Interceptor(Protocol):
     is_in_run: Callable[[], bool]
     ChildCall: Callable[..., Any]
     tell_once: Callable[..., bool]
-    check_unrecorded: Callable[..., None]
+    ask_once: Callable[..., Any]
+    is_recorded_ask: Callable[..., bool]
     ask_options: Callable[..., dict[str, Any]]
 
 

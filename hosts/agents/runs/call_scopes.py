@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextvars import ContextVar
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from quorate.core.background_calls import until_answered
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
@@ -51,6 +52,7 @@ class Body(Protocol):
     sequencer: Sequencer
 
     async def step(self, name: str, call: StepCall, /) -> Any: ...
+    def create_task(self, work: Coroutine[Any, Any, Any], /) -> asyncio.Task[Any]: ...
     def is_recorded(self, name: str, /) -> bool: ...
     def warn_of_arguments(self, name: str, /) -> None: ...
 
@@ -87,6 +89,12 @@ def current_scope() -> StepScope | BodyScope | None:
         return None  # a task that has outlived the attempt, or that belongs to another turn
     job.scope = job.scope or StepScope(children, job)
     return job.scope
+
+
+async def put_until_answered(put: Put, change: WriteKeywords, request_id: str) -> None:
+    """Put jobs or a message under a request ID. See `until_answered`."""
+    has_timeout = change.get("timeout") is not None
+    await until_answered(lambda: put({**change, "request_id": request_id}), has_timeout=has_timeout)
 
 
 def _identity(request_id: str, name: str, child: Child) -> int:
@@ -137,7 +145,8 @@ class StepScope:
             child=child.id or _child_id(self.children, identity),
             agent=child.agent,
             identity=identity,
-            detached=child.detached,
+            detached=child.detached or child.independent,
+            independent=child.independent,
             awaited=awaited,
             delay_s=child.delay_s,
             generation=self.children.journal.run.generation,
@@ -156,6 +165,7 @@ class StepScope:
         """Return the plain result of a child in `started`."""
         name, child = self.started[id_]
         self._check_turn(child)
+        await self.children.retry_independent(name, self._job.failures)
         job = self._job if self._job.call.is_internal else None
         return await self.children.result(name, child.timeout_s, job)
 
@@ -181,12 +191,18 @@ class StepScope:
         identity = stored.identity if stored and stored.step == name else self._identity(name)
         id_ = change.get("request_id") or self.request_id(name, identity)
         if stored is None or stored.identity != identity:
-            await put({**change, "request_id": id_})
-            link = self._link(content)._replace(
-                identity=identity, path=self.children.paths.get(name)
-            )
-            await self.children.journal.keep_step(LINK + name, link.row())
+            await put_until_answered(put, change, id_)
+            await self._keep_link(name, content, identity)
         return id_
+
+    async def link_ask(self, name: str, content: str) -> None:
+        """Record the position and the content of a body's ask."""
+        if self.children.link(name) is None:
+            await self._keep_link(name, content, 0)
+
+    async def _keep_link(self, name: str, content: str, identity: int) -> None:
+        link = self._link(content)._replace(identity=identity, path=self.children.paths.get(name))
+        await self.children.journal.keep_step(LINK + name, link.row())
 
     def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
         """Send a message, unless an earlier attempt has done so."""
@@ -327,7 +343,7 @@ class BodyScope:
         name = self._position(label, content)
         path = self._take(label, name)
         if earlier := self._sent_before_retry.get(content):
-            return earlier.pop()
+            return earlier.pop(earlier.index(name) if name in earlier else -1)
         if self._run.retries:
             name = self._moved_by_position.get(name) or self._name_after_retry(name, content)
         if self.children is not None:
@@ -412,7 +428,25 @@ class BodyScope:
         request_id = self.children.journal.request_id(name)
         return _child_id(self.children, _identity(request_id, name, child))
 
-    async def _step(self, name: str, work: Work) -> Any:
+    def request_id(self, name: str) -> str:
+        step_id = self.children and self.children.journal.request_id(name)
+        return f"{self._run.at_ms:011x}{digest(f'{step_id}'):015x}"
+
+    def must_send(self, name: str) -> bool:
+        """Return whether this execution sends a message now, and note that as its effect."""
+        sequencer = self._body.sequencer
+        if self.children is None or sequencer.outcome.done() or self._body.is_recorded(name):
+            return False
+        sequencer.final_timeout = None  # the timeout has had an effect
+        return True
+
+    def create_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Start a task of the body."""
+        return self._body.create_task(work)
+
+    async def record(self, name: str, work: Work) -> Any:
+        """Do work as an internal step, and return its recorded result."""
+
         async def call() -> Any:
             scope = current_scope()
             assert isinstance(scope, StepScope)
@@ -422,7 +456,7 @@ class BodyScope:
 
     async def start(self, name: str, child: Child) -> str:
         self._check_position(name, child.content, is_child=True)
-        id_ = await self._step(name, lambda step: step.start(name, child))
+        id_ = await self.record(name, lambda step: step.start(name, child))
         self.started[id_] = name, child
         link, results = self._link(name), f"{_result_label(id_)}#"
         if self.children is None or link is None or not self.children.is_resumable(link):
@@ -432,10 +466,10 @@ class BodyScope:
             self.children.resume(name, link, child)
         return id_
 
-    async def call(self, name: str, child: Child) -> Any:
+    async def call(self, name: str, child: Child, work: Work | None = None) -> Any:
         self._check_position(name, child.content, is_child=True)
         try:
-            return await self._step(name, lambda step: step.call(name, child))
+            return await self.record(name, work or (lambda step: step.call(name, child)))
         except asyncio.CancelledError:
             if self.children is not None and not self._body.sequencer.outcome.done():
                 self._body.sequencer.final_timeout = None  # the timeout has had an effect
@@ -447,16 +481,16 @@ class BodyScope:
             step.started[id_] = self.started[id_]
             return step.result(id_)
 
-        return await self._step(self.name(_result_label(id_), ""), result)
+        return await self.record(self.name(_result_label(id_), ""), result)
 
     async def put(self, name: str, content: str, change: WriteKeywords, put: Put) -> str:
         self._check_position(name, content, is_child=False)
-        return await self._step(name, lambda step: step.put(name, content, change, put))
+        return await self.record(name, lambda step: step.put(name, content, change, put))
 
     async def job_result(self, id_: str, wait: Callable[[], Awaitable[Any]]) -> Any:
         """Record the result of a job, which its queue keeps only for a while."""
         name = self.name(_result_label(f"job {digest(id_):015x}"), "")
-        return await self._step(name, lambda _: wait())
+        return await self.record(name, lambda _: wait())
 
     def cancel_awaited(self, step: str) -> None:
         """Cancel the children that a step was awaiting when it timed out or was cancelled."""
@@ -464,8 +498,7 @@ class BodyScope:
             self.children.cancel_awaited(step)
 
     def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
-        if self.children is not None and not self._body.sequencer.outcome.done():
-            self._body.sequencer.final_timeout = None  # the timeout has had an effect
+        if self.children is not None and self.must_send(name):
             self.children.tell(name, Link(name, content, self._run.retries), send)
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.rows import (
+    CONTINUE,
     LINK,
     OVER,
     RUNS,
@@ -22,11 +23,13 @@ from quorate.hosts.agents.runs.rows import (
     opening,
     read_run,
     read_step,
+    stamped,
     step_key,
 )
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
+    from quorate.core.machine.records import KvRecord
 
 LINKS_VERSION: Final = 9
 """From this command version on, every host keeps links and wakes the parent of an ended run."""
@@ -60,6 +63,10 @@ class Link(NamedTuple):
     """The position of the call that took the link over after `retry()`, if it is another one."""
     path: list[int] | None = None
     """Where a body made the call: see `Lineage.path` in `replay/tasks.py`."""
+    independent: bool = False
+    """With `detached`: a later attempt that awaits the run retries it if it has failed."""
+    cancelled_ms: int = 0
+    """When the parent cancelled the child, or 0."""
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""
@@ -69,6 +76,18 @@ class Link(NamedTuple):
 def link_of(row: StepRow | None) -> Link | None:
     """Decode the row of a link."""
     return None if row is None else Link(*codec.decode_value(row.value)[: len(Link._fields)])
+
+
+def link_write(parent: str, name: str, link: Link) -> commands.Command:
+    """Return the write that stores a link."""
+    return commands.put(step_key(parent, LINK + name), stamped(link.row().encode()), ns=STEPS)
+
+
+def is_current_child(machine: Machine, parent: KvRecord, child: KvRecord) -> bool:
+    """Return whether a child has been open since the present journal of its parent began."""
+    began = max(parent.create_revision, read_run(parent.value).continued_revision)
+    is_continuing = machine.kv_get(step_key(parent.key, CONTINUE), STEPS) is not None
+    return child.mod_revision > began and not is_continuing
 
 
 def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:
@@ -97,11 +116,14 @@ def is_open(machine: Machine, link: Link) -> bool:
     return is_attached and record is not None and read_run(record.value).status not in OVER
 
 
-def cancellation(machine: Machine, link: Link) -> tuple[commands.Command, int] | None:
+def cancellation(
+    machine: Machine, parent: str, name: str, link: Link, now_ms: int
+) -> tuple[commands.Command, int] | None:
     """Return the command that cancels a child and its size, or None if there is nothing to do."""
     record = machine.kv_get(link.child, RUNS)
     if record is None or not is_open(machine, link) or (run := read_run(record.value)).cancelled:
         return None
     same = commands.compare(link.child, "mod", "=", record.mod_revision, ns=RUNS)
     writes = opening(link.child, run._replace(cancelled=True), 0)
-    return commands.txn([same], writes), len(record.value) + 1000
+    writes.append(link_write(parent, name, link._replace(cancelled_ms=now_ms)))
+    return commands.txn([same], writes), len(record.value) + 2000

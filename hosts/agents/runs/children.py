@@ -14,7 +14,7 @@ from contextvars import Context
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
-from quorate.core import tracing
+from quorate.core import codec, tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.tasks import shield, start_task
@@ -22,17 +22,18 @@ from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.retention import is_being_deleted
 from quorate.hosts.agents.runs.retry_plan import retry_writes, steps_of
+from quorate.hosts.agents.runs.reused_ids import has_other_arguments
 from quorate.hosts.agents.runs.rows import (
     FOREVER_MS,
     LINK,
     OVER,
     RUNS,
     STEPS,
+    WARNING,
     RunRow,
     batches,
     opening,
     read_run,
-    stamped,
     step_key,
 )
 from quorate.hosts.agents.runs.step_gate import waiting_for
@@ -80,6 +81,7 @@ class Child(NamedTuple):
     delay_s: float = 0.0
     key: str = ""
     key_limit_runs: int = 0
+    independent: bool = False
 
 
 class Children:
@@ -225,24 +227,40 @@ class Children:
             if (link := self.link(name)) and self.is_resumable(link):
                 self.resume(name, link, Child())
                 await self.wait_kept()
+            await self.retry_independent(name, 0)
+
+    async def retry_independent(self, name: str, failures: int) -> None:
+        """Retry a failed independent run, if a later attempt of its parent or step awaits it."""
+        link, retries = self.link(name), self.journal.run.retries
+        if link is not None and link.independent and _attempt_of(link) < (retries, failures):
+            link = link._replace(retries=retries, failures=failures, awaited=True)
+            await self.start(name, link, Child())
 
     async def _try_start(self, name: str, link: Link, call: Child) -> bool:
         parent, stored = self.journal.id, self.link(name)
-        if stored is not None and _attempt_of(stored) == _attempt_of(link):
-            return True
-        if stored is not None and stored.identity == link.identity and link.awaited:
-            link = link._replace(child=stored.child)
+        if stored is not None and stored.child:
+            if _attempt_of(stored) == _attempt_of(link):
+                return True
+            if stored.identity == link.identity and link.awaited:
+                link = link._replace(child=stored.child)
+        is_linked = stored and (stored.child, stored.identity) == (link.child, link.identity)
         if call.starts is not None and self._machine.agent(link.agent) is None:
             await call.starts(self._group.clock.monotonic() + CALL_S)
+        if link.delay_s or call.key:  # this host must know the time, and all earlier starts
+            await self._group.read_time_ms(CALL_S)
+            await self._group.read_point("linearizable", CALL_S)
         record = self._machine.kv_get(link.child, RUNS)
+        # A deleted child has had its effects, so it must not start again.
+        if is_linked and (record is None or (link.independent and not link.awaited)):
+            return True
         child = None if record is None else read_run(record.value)
         if child is not None and call.method:
             self._runs.check_same(link.child, child, link.agent, call.method)
         if child is not None and not self._is_mine(link.child, child):
-            link = link._replace(detached=True)
+            link = link._replace(detached=True, independent=False)
         link = link._replace(path=self.paths.get(name, link.path))
         link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
-        put = commands.put(step_key(parent, LINK + name), stamped(link.row().encode()), ns=STEPS)
+        put = child_links.link_write(parent, name, link)
         # A proposal that is delayed must not start a child after the parent has failed.
         revision = find_run(self._group, parent)[0].mod_revision
         same = [commands.compare(parent, "mod", "=", revision, ns=RUNS)]
@@ -252,11 +270,34 @@ class Children:
                 *(link.child, link.delay_s, CALL_S, call.key, call.key_limit_runs),
                 parent=([parent, self.activation.name], same, put),
             )
-        elif child.status in ("failed", "cancelled") and not link.detached:
+        elif child.status in ("failed", "cancelled") and _is_retried(link):
+            put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))
             await self._retry(record, link, call.body, same, put)
         else:
+            if not is_linked:
+                await self._warn_of_reuse(record, child, call)
             await self._propose(commands.txn(same, [put]), 2000)
         return False
+
+    async def _warn_of_reuse(self, record: KvRecord, child: RunRow, call: Child) -> None:
+        """Report that a new call gets the result of a run that was meant for other work."""
+        journal, parent = self.journal, find_run(self._group, self.journal.id)[0]
+        is_current = child_links.is_current_child(self._machine, parent, record)
+        if has_other_arguments(self._machine, child, call.body):
+            why = "with other arguments"
+        elif child.parent and not (
+            call.independent or (is_current and child.parent[0] == journal.id)
+        ):
+            why = f"by the earlier parent {child.parent[0]!r}"
+        else:
+            return
+        warning = (
+            f"the run ID {record.key!r} was already used {why}, so the call got that run's result "
+            "instead of starting a new one: make each request_id unique"
+        )
+        if WARNING not in journal.steps:
+            await journal.keep_step(WARNING, journal.plain_row(codec.encode_value(warning)))
+        self._context.on_problem(f"run {journal.id!r}: {warning}")
 
     def _is_mine(self, id_: str, child: RunRow) -> bool:
         """Earlier releases stored no parent, but a step's request ID starts with the run's ID."""
@@ -335,7 +376,8 @@ class Children:
         """Cancel a child, if it was started, is attached and has not ended."""
 
         async def attempt() -> bool:
-            command = (link := self.link(name)) and child_links.cancellation(self._machine, link)
+            link, parent, now_ms = self.link(name), self.journal.id, self.journal.now_ms()
+            command = link and child_links.cancellation(self._machine, parent, name, link, now_ms)
             return command is None or await self._propose(*command)
 
         self._enqueue(name, attempt)
@@ -378,6 +420,10 @@ class Children:
 
         if self.link(name) is None:
             self._enqueue(MESSAGES, attempt)
+
+
+def _is_retried(link: Link) -> bool:
+    return not link.detached or (link.independent and link.awaited)
 
 
 def _attempt_of(link: Link) -> tuple[int, int]:

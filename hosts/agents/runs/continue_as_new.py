@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION, open_children
 from quorate.hosts.agents.runs.output import speaker_prefix
+from quorate.hosts.agents.runs.retention import journal_row_deletion
 from quorate.hosts.agents.runs.rows import (
     CONTINUE,
     LINK,
@@ -59,6 +60,7 @@ async def start_next_generation(machine: Machine, journal: Journal) -> None:
                 body=journal.steps[CONTINUE].value,
                 generation=run.generation + 1,
                 changed_ms=journal.now_ms(),
+                continued_revision=decision.create_revision,
                 suspended="",
                 predates_links=machine.command_version < LINKS_VERSION,
             )
@@ -74,7 +76,7 @@ def _deletions(machine: Machine, id_: str, generation: int) -> Iterator[list[com
     for record in machine.kv_rows(prefix, STEPS):
         if record.key in kept:
             continue
-        row, writes = read_step(record.value), [commands.delete(record.key, STEPS)]
+        row, writes = read_step(record.value), journal_row_deletion(machine, record)
         if row is not None and row.mail.startswith(f"{prefix}="):  # sent with a request id
             writes.append(commands.put(row.mail, RECEIVED, ns=MAIL))
         elif row is not None and row.mail:

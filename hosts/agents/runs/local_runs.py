@@ -26,6 +26,7 @@ from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.retention import closing
+from quorate.hosts.agents.runs.reused_ids import warn_of_other_arguments
 from quorate.hosts.agents.runs.rows import (
     MAIL,
     OVER,
@@ -125,7 +126,7 @@ class LocalRuns(Deliveries):
         """
         group = self._group
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
-        body = encode_call(args, kwargs, method)
+        body = arguments = encode_call(args, kwargs, method)
         if is_large := len(body) > VALUE_BYTES_MAX:
             began = group.clock.monotonic()
             body = await group.large.upload(body, timeout)
@@ -159,6 +160,8 @@ class LocalRuns(Deliveries):
             raise NotCommitted(f"an expired run with the ID {id_!r} is still being removed: retry")
         if not is_new and found[0] is not None:
             self.check_same(id_, read_run(found[0][0]), name, method)
+            if parent is None:
+                await warn_of_other_arguments(self._context, id_, arguments, timeout)
         return id_
 
     def due_ms(self, delay_s: float) -> int:

@@ -1,4 +1,4 @@
-"""The calls of a proxy inside a body or a step: child runs, and messages that are sent once."""
+"""A proxy's calls in a body or a step: child runs, and asks and tells that are sent once."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.core.errors import RunStarted, UsageError
+from quorate.core.background_calls import until_answered
+from quorate.core.errors import RunStarted
 from quorate.core.retry import OutcomeTracker
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, ProxyTypeInfo, taken_out
 from quorate.hosts.agents.runs.call_scopes import (
@@ -20,6 +22,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_step,
 )
 from quorate.hosts.agents.runs.children import Child
+from quorate.hosts.agents.runs.recorded_ask import RecordedAsk
 from quorate.hosts.agents.runs.result_metadata import read_result
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
@@ -32,51 +35,76 @@ from quorate.hosts.model.value_validation import check_id
 if TYPE_CHECKING:
     from quorate.hosts.model.classes import Method
 
-_USE_PROXY: Final = "call the method on a proxy from self.agents"
+_UNKNOWN: Final = ProxyTypeInfo(None, None)
 _numbers: Final = count()
+
+
+def _is_foreign(scope: StepScope | BodyScope, to: To) -> bool:
+    """Return whether a call goes through a client or another host, so it cannot start a child."""
+    return scope.children is not None and not scope.children.is_own(to[0])
+
+
+def _lacks_id(options: Named | None) -> bool:
+    """Return whether each replay of a body would make this call under another request ID."""
+    return current_run.get() is not None and "request_id" not in (options or ())
+
+
+def is_recorded_ask(options: Named | None) -> bool:
+    """Return whether the journal keeps an ask's result, which its agent forgets after an hour."""
+    return (options or {}).get("delivery") == "exactly_once" and _lacks_id(options)
 
 
 def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope | None:
     """Return the scope that records a call, or None if the call is an ordinary one."""
     scope = current_scope()
-    if scope is not None and scope.children is not None and not scope.children.is_own(to[0]):
-        if must_record:
-            check_unrecorded(*to[1:], "a call through a client or another host")
+    if scope is None or (_is_foreign(scope, to) and not (must_record and _lacks_id(to[3]))):
         return None
-    return scope if scope is not None and scope.records(label) else None
+    return scope if scope.records(label) else None
 
 
-def check_unrecorded(
-    agent: str, method: str, options: Named | None, how: str, instead: str = _USE_PROXY
-) -> None:
-    """Refuse a call that each replay of a body would repeat. Raises `UsageError`."""
-    scope = current_scope()
-    if isinstance(scope, BodyScope) and "request_id" not in (options or {}) and scope.records(how):
-        raise UsageError(
-            f"agent {agent!r}, {method}: each replay of a durable method would repeat {how}: "
-            f"{instead}, or pass a request_id"
-        )
+def _with_id(agent: str, method: str, args: Args, kwargs: Named, options: Named) -> Named:
+    """Add a request ID that an unrecorded call has in every replay or attempt."""
+    if (scope := current_scope()) is None or "request_id" in options:
+        return options
+    content = content_of(f"{method!r} of agent {agent!r}", [], encode_call(args, kwargs, method))
+    name = scope.name("ask" if isinstance(scope, StepScope) else content, content)
+    return {**options, "request_id": scope.request_id(name)}
 
 
 def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Named) -> Named:
-    """Return the options of an ask. In a step, an `exactly_once` one has one ID in all attempts.
-
-    Raises:
-        UsageError: It is in a body, whose replays can come after the agent has forgotten the ID.
-    """
-    if options.get("delivery") != "exactly_once" or "request_id" in options:
+    """Return the options of an ask. In a run, an `exactly_once` one waits until it is answered."""
+    if options.get("delivery") != "exactly_once" or current_scope() is None:
         return options
-    how = 'an ask with delivery="exactly_once"'
-    check_unrecorded(agent, method, options, how, "make the call in a step")
-    if not isinstance(scope := current_scope(), StepScope):
-        return options
-    content = content_of(f"{method!r} of agent {agent!r}", [], encode_call(args, kwargs, method))
-    return {**options, "request_id": scope.request_id(scope.name("ask", content))}
+    options = _with_id(agent, method, args, kwargs, options)
+    return options if "timeout" in options else {**options, GUARANTEED: 1}
 
 
 def _parts(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeInfo]:
-    known = taken_out({KNOWN: ProxyTypeInfo(None, None), **(to[3] or {})}, args, kwargs)[1]
+    known = taken_out({KNOWN: _UNKNOWN, **(to[3] or {})}, args, kwargs)[1]
     return encode_call(args, kwargs, to[2]), known
+
+
+def _once_options(to: To, known: ProxyTypeInfo, **more: Any) -> Named:
+    """Return the options for sending arguments that are checked already."""
+    plain = known._replace(signature=None)
+    return {**(to[3] or {}), KNOWN: plain, "delivery": "exactly_once", **more}
+
+
+def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk | None:
+    """Send a body's `proxy.ask` once, if it is `exactly_once` or starts a run.
+
+    Returns:
+        None if the caller must send it as usual.
+    """
+    calls, agent, method, options = to
+    is_once = _lacks_id(options) if durable else is_recorded_ask(options)
+    if not is_once or not isinstance(scope := _scope_of(to, "ask", must_record=True), BodyScope):
+        return None
+    body, known = _parts(to, args, kwargs)
+    content = content_of(f"{method!r} of agent {agent!r}", [], body)
+    name = scope.name("ask", content)
+    options = _once_options(to, known, request_id=scope.request_id(name))
+    return RecordedAsk(scope, name, content, (calls, agent, method, options), body, known)
 
 
 def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
@@ -98,17 +126,19 @@ def _tell_once(to: To, args: Args, kwargs: Named) -> bool:
     if (scope := _scope_of(to, "tell", must_record=True)) is None:
         return False
     body, known = _parts(to, args, kwargs)
-    options = {**options, KNOWN: known._replace(signature=None), "delivery": "exactly_once"}
+    content = content_of(f"{method!r} of agent {agent!r}", [options.get("request_id", "")], body)
+    name, options = scope.name("tell", content), _once_options(to, known)
+    if _is_foreign(scope, to):
+        options["request_id"] = scope.request_id(name)
     send = partial(calls.tell, agent, method, *decode_call(body), options)
-    if asked_id := options.get("request_id", ""):  # a turn's commit would drop the ID
+    if "request_id" in options:  # a turn's commit would drop the ID
         send = partial(Context().run, send)
-    content = content_of(f"{method!r} of agent {agent!r}", [asked_id], body)
-    scope.tell(scope.name("tell", content), content, send)
+    scope.tell(name, content, send)
     return True
 
 
 class ChildCall(Invocation):
-    """A call inside a run, of a method that is durable or that this host does not know."""
+    """A call inside a run that may start a child, or that is a body's `exactly_once` ask."""
 
     __slots__ = ("_body", "_detached", "_method", "number")
 
@@ -116,7 +146,8 @@ class ChildCall(Invocation):
         self, to: To, args: Args, kwargs: Named, method: Method | None, *, detached: bool
     ) -> None:
         super().__init__(to, args, kwargs)
-        self._method, self._detached, self._body = method, detached, current_run.get()
+        self._method, self._body = method, current_run.get()
+        self._detached = detached or (to[3] or {}).get("on_cancel") == "finish"
         self.number = next(_numbers)
         """Orders the calls that `asyncio.as_completed` takes from a set."""
 
@@ -125,14 +156,21 @@ class ChildCall(Invocation):
         if self._args is None or self._body is None or not self._body.calls.is_stopped:
             super().__del__()
 
-    def _scope(self) -> StepScope | BodyScope | None:
+    def _scope(self, *, must_record: bool) -> StepScope | BodyScope | None:
         if self._args is None:  # it was sent already
             return None
-        return _scope_of(self._to, self._to[2], must_record=self._method is not None)
+        return _scope_of(self._to, self._to[2], must_record=must_record)
+
+    def _add_id(self) -> None:
+        """Keep a replay from starting another run through a client or another host."""
+        calls, agent, method, options = self._to
+        scope, args = current_scope(), self._args
+        if args is not None and isinstance(scope, BodyScope) and _is_foreign(scope, self._to):
+            options = _with_id(agent, method, args, self._kwargs, options or {})
+            self._to = calls, agent, method, options
 
     def _child(self, args: Args, id_: str = "") -> Child:
         calls, agent, method, options = *self._to[:3], self._to[3] or {}
-        check_durable(agent, method)
         body, known = _parts(self._to, args, self._kwargs)
         method = calls.common_name(agent, method, options)
         asked_id = str(options.get("request_id", ""))
@@ -143,9 +181,8 @@ class ChildCall(Invocation):
 
     def _name(self, scope: StepScope | BodyScope, child: Child, asked_id: str = "") -> str:
         """Name the call in the journal, now that it is known to start a child."""
-        _, _, method, options = self._to
-        if options and "on_cancel" in options:
-            raise UsageError(f"the child run {method!r} takes no on_cancel=: see detached=")
+        _, agent, method, _ = self._to
+        check_durable(agent, method)
         return scope.name(method, child.content, asked_id)
 
     def _probes(self, scope: StepScope | BodyScope) -> bool:
@@ -159,26 +196,55 @@ class ChildCall(Invocation):
         return True
 
     def __await__(self) -> Generator[Any, Any, Any]:
-        scope = self._scope()
+        scope = self._scope(must_record=self._method is not None or is_recorded_ask(self._to[3]))
         return (yield from super().__await__() if scope is None else self._call(scope).__await__())
 
     async def _call(self, scope: StepScope | BodyScope) -> Any:
-        args, id_ = self._begin(), ""
-        if self._probes(scope):
-            try:
-                return await self._ask(args)
-            except RunStarted as started:
-                id_ = _probed_id(started)
-        child = self._child(args, id_)
-        name = self._name(scope, child, child.asked_id)
-        with OutcomeTracker(may_be_applied=True):  # the child may have started
-            value = await scope.call(name, child)
-        known = cast("ProxyTypeInfo | None", (self._to[3] or {}).get(KNOWN))
+        args, options = self._begin(), self._to[3] or {}
+        is_ask = is_recorded_ask(options) and not (self._method and self._method.durable)
+        if isinstance(scope, BodyScope) and (is_ask or _is_foreign(scope, self._to)):
+            value = await self._ask_in_step(scope, args)
+        else:
+            id_ = ""
+            if self._probes(scope):
+                probe = partial(self._ask, args)
+                try:  # an unknown method may be an ordinary one, which must not be repeated
+                    return await (until_answered(probe) if self._method else probe())
+                except RunStarted as started:
+                    id_ = _probed_id(started)
+            child = self._child(args, id_)
+            name = self._name(scope, child, child.asked_id)
+            with OutcomeTracker(may_be_applied=True):  # the child may have started
+                value = await scope.call(name, child)
+        known = cast("ProxyTypeInfo | None", options.get(KNOWN))
         return read_result(value, known.signature.made if known and known.signature else None)
+
+    async def _ask_in_step(self, scope: BodyScope, args: Args) -> Any:
+        """Record an ask under the name of a child call, since only some hosts may know which."""
+        to, child = self._to, self._child(args)
+        name, known = scope.name(to[2], child.content), (to[3] or {}).get(KNOWN, _UNKNOWN)
+
+        async def ask(step: StepScope) -> Any:
+            await step.link_ask(name, child.content)
+            options = _once_options(to, known, request_id=scope.request_id(name))
+            if self._method is not None or _is_foreign(scope, to):
+                return await Invocation((*to[:3], options), *decode_call(child.body))
+            self._to = *to[:3], {**options, PROBE: True}
+            plain_args, self._kwargs = decode_call(child.body)
+            try:
+                return await self._ask(plain_args)
+            except RunStarted as started:
+                _probed_id(started)
+            with OutcomeTracker(may_be_applied=True):
+                return await step.call(name, child)
+
+        return await scope.call(name, child, ask)
 
     async def __anext__(self) -> Any:
         args, id_ = self._args, ""
-        if args is None or (scope := self._scope()) is None:
+        if self._method is not None:
+            self._add_id()
+        if args is None or (scope := self._scope(must_record=False)) is None:
             return await super().__anext__()
         if self._probes(scope):
             stream = self._running = self._open()
@@ -194,7 +260,8 @@ class ChildCall(Invocation):
 
     def taken(self) -> tuple[To, Args, Named, StartChild | None]:
         """See `Invocation.taken`. `Runs.start` hands the start back to the call's scope."""
-        scope = _scope_of(self._to, self._to[2], must_record=False)
+        self._add_id()
+        scope = self._scope(must_record=False)
         to, args, kwargs, _ = super().taken()
         if scope is None:
             return to, args, kwargs, None
@@ -203,15 +270,15 @@ class ChildCall(Invocation):
         if isinstance(scope, BodyScope):
             name = self._name(scope, child)
             options.setdefault("request_id", scope.child_id(name, child))
-            if KNOWN in options:  # a replay must not start the agent again
-                options[KNOWN] = options[KNOWN]._replace(starts=None)
 
-        async def start(id_: str, delay_s: float, key: str, key_limit_runs: int) -> bool:
+        async def start(id_: str, delay_s: float, key: str, limit: int, independent: bool) -> str:
             if isinstance(scope, StepScope) and not scope.owns(id_):
-                return False
-            whole = child._replace(id=id_, delay_s=delay_s, key=key, key_limit_runs=key_limit_runs)
-            await scope.start(name or self._name(scope, child, id_), whole)
-            return True
+                if id_:  # it identifies the run in every attempt
+                    return ""
+                independent = True
+            whole = child._replace(id=id_, delay_s=delay_s, key=key, key_limit_runs=limit)
+            whole = whole._replace(independent=independent and not child.detached)
+            return await scope.start(name or self._name(scope, child, id_), whole)
 
         return (*to[:3], options), args, kwargs, start
 

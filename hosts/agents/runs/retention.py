@@ -12,8 +12,14 @@ from quorate.core import codec
 from quorate.core.errors import AgentNotFound
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.hosts.agents.runs.child_links import cancellation, open_children
+from quorate.hosts.agents.runs.child_links import (
+    cancellation,
+    is_current_child,
+    link_of,
+    open_children,
+)
 from quorate.hosts.agents.runs.rows import (
+    LINK,
     MAIL,
     OVER,
     PIECES,
@@ -23,6 +29,7 @@ from quorate.hosts.agents.runs.rows import (
     agent_and_id,
     open_key,
     read_run,
+    read_step,
     stamped,
 )
 from quorate.hosts.model.envelope import error_parts
@@ -42,6 +49,7 @@ if TYPE_CHECKING:
 # The leader's host finds them through a replicated index by the cluster time of their end, and goes
 # on until none is due. A transaction deletes many runs, and nothing if one of them changed
 # meanwhile. A run's own row goes last, so a new run with its ID never finds the old steps.
+# A child that its parent keeps leaves the index, and returns to it when its link is deleted.
 
 ENDED: Final = "quorate.runs.ended"
 """The index of ended runs: `time of the end*id`."""
@@ -127,7 +135,27 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
 
 
 def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
-    return (commands.delete(row.key, ns) for ns in PARTS for row in machine.kv_rows(f"{id_}*", ns))
+    for ns in PARTS:
+        for row in machine.kv_rows(f"{id_}*", ns):
+            if ns == STEPS:
+                yield from journal_row_deletion(machine, row)
+            else:
+                yield commands.delete(row.key, ns)
+
+
+def journal_row_deletion(machine: Machine, row: KvRecord) -> list[Command]:
+    """Return the writes that delete a row of a journal, and let a child that it links expire."""
+    link = link_of(read_step(row.value)) if row.key.partition("*")[2].startswith(LINK) else None
+    record = machine.kv_get(link.child, RUNS) if link and link.child else None
+    if record is not None and (child := read_run(record.value)).status in OVER:
+        return [indexing(record.key, child), commands.delete(row.key, STEPS)]
+    return [commands.delete(row.key, STEPS)]
+
+
+def is_kept_by(machine: Machine, parent: KvRecord, child: KvRecord) -> bool:
+    """Return whether a parent may still await or retry an ended child."""
+    is_deleting = is_being_deleted(machine, parent.key) or is_being_deleted(machine, child.key)
+    return not is_deleting and is_current_child(machine, parent, child)
 
 
 class RunCleanup(LeaderTask):
@@ -191,10 +219,11 @@ class RunCollector(RunCleanup):
         """Yield transactions for a range of the index. They can be applied in any order."""
         compares: list[Any] = []
         writes: list[Command] = []
+        deleted: set[str] = set()
         for listed in self._group.machine.kv_rows("", ENDED, start=start):
             if listed.key >= stop:
                 break
-            for same, deletes in self._forgetting(listed):
+            for same, deletes in self._forgetting(listed, deleted):
                 if len(writes) + len(deletes) > DELETES_AT_ONCE:
                     yield commands.txn(compares, writes)
                     compares, writes = [], []
@@ -203,11 +232,13 @@ class RunCollector(RunCleanup):
         if writes:
             yield commands.txn(compares, writes)
 
-    def _forgetting(self, listed: KvRecord) -> Iterator[tuple[Any, list[Command]]]:
+    def _forgetting(
+        self, listed: KvRecord, deleted: set[str]
+    ) -> Iterator[tuple[Any, list[Command]]]:
         """Yield (comparison, writes) for an expired row of the index.
 
-        A run with too many rows for one transaction keeps its own row and its index row until a
-        later pass finds the others gone.
+        A run with too many rows for one transaction is marked first, and keeps its own row until a
+        later pass finds the others gone. `deleted` collects the runs that this pass deletes.
         """
         machine, id_ = self._group.machine, listed.key.partition("*")[2]
         row, unlist = machine.kv_get(id_, RUNS), commands.delete(listed.key, ENDED)
@@ -216,20 +247,22 @@ class RunCollector(RunCleanup):
             return
         run = read_run(row.value)
         same = commands.compare(id_, "mod", "=", row.mod_revision, ns=RUNS)
+        parent = machine.kv_get(run.parent[0], RUNS) if run.parent else None
+        if id_ in deleted or (parent is not None and parent.key in deleted):
+            return  # the next pass decides
         if run.status not in OVER:
             yield same, [unlist]
         elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
             yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
+        elif parent is not None and is_kept_by(machine, parent, row):
+            yield commands.compare(parent.key, "mod", "=", parent.mod_revision, ns=RUNS), [unlist]
         else:
-            room = DELETES_AT_ONCE - 2
-            parts = _part_deletes(machine, id_)
-            deletes = list(islice(parts, room))
-            if len(deletes) < room:
-                yield same, [*deletes, commands.delete(id_, RUNS), unlist]
-                return
-            while deletes:
-                yield same, deletes
-                deletes = list(islice(parts, room))
+            deleted.add(id_)
+            yield same, (writes := next_deletes(machine, row))
+            if is_being_deleted(machine, id_):
+                rest = islice(_part_deletes(machine, id_), len(writes), None)
+                while writes := list(islice(rest, DELETES_AT_ONCE)):
+                    yield same, writes
 
 
 # --------------------------------------------------------------------------------------------------
@@ -345,12 +378,12 @@ class OrphanedRuns(RunCleanup):
             return False
         if agent not in self._gone or run.agent != agent:
             return True
-        for link in open_children(machine, id_).values():
-            while (cancel := cancellation(machine, link)) is not None:
+        now_ms = self._group.time.now_ms()
+        for name, link in open_children(machine, id_).items():
+            while (cancel := cancellation(machine, id_, name, link, now_ms)) is not None:
                 if not await self._propose(*cancel):
                     return False
         why = error_parts(AgentNotFound(f"agent {agent!r} does not exist"))
-        now_ms = self._group.time.now_ms()
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
         command = commands.txn(
             [commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)],

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
 from quorate.core import codec
+from quorate.core.background_calls import until_answered
 from quorate.core.errors import NotCommitted, RunStarted, UsageError
 from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
@@ -22,6 +23,7 @@ from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, taken_out
 from quorate.hosts.agents.runs import retention
+from quorate.hosts.agents.runs.call_scopes import current_scope
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
 from quorate.hosts.agents.runs.run import Run
@@ -130,8 +132,10 @@ class Runs(PublicApi):
         schedules: Schedules,
         directory: Directory,
         index: RunIndex,
+        *,
+        starts_children: bool = False,
     ) -> None:
-        self._index = index
+        self._index, self._starts_children = index, starts_children
         self._schedules = schedules
         self._group = world.group
         self._here = here
@@ -153,6 +157,9 @@ class Runs(PublicApi):
         If the agent does not exist and the proxy knows its class, the agent is started first.
         Without the class, the run waits 30 s for the agent and then fails.
 
+        A body or a step starts the run once, however often it is repeated. With `host.runs`, the
+        run is independent. With `self.agents.runs` in a body, it is a child.
+
         Args:
             call: A call on a proxy that has not been awaited, such as `writer.report("tea")`.
             *misplaced: Not accepted. The arguments of the method belong inside `call`.
@@ -162,7 +169,7 @@ class Runs(PublicApi):
             key_limit: That number. Defaults to the method's `@quorate.durable(key_limit=...)`.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
             request_id: The ID of the run. Random by default. Repeating it returns the first run,
-                even if the arguments differ.
+                with a warning if the arguments differ.
             retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
                 one request ID.
 
@@ -181,14 +188,18 @@ class Runs(PublicApi):
         limit = limit or taken.known.key_limit_runs
         named = request_id or taken.options.get("request_id")
         id_ = check_id(named or f"{group.rng.getrandbits(80):020x}")
+        if taken.start_child:
+            is_independent = not self._starts_children
+            if child := await taken.start_child(named or "", delay_s, key, limit, is_independent):
+                return self.known(child, {KNOWN: taken.known})
 
         async def attempt(left_s: float) -> None:
             left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s))
             left_s = await self._prepare_key(left_s) if key else left_s
-            if not (taken.start_child and await taken.start_child(id_, delay_s, key, limit)):
-                await self._here.begin(*taken[:4], id_, delay_s, left_s, key, limit)
+            await self._here.begin(*taken[:4], id_, delay_s, left_s, key, limit)
 
-        await group.once.again(attempt, timeout=timeout, request_id=id_, retry=retry)
+        start = partial(group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry)
+        await (until_answered(start, has_timeout=bool(timeout)) if current_scope() else start())
         return self.known(id_, {KNOWN: taken.known})
 
     async def _prepare(self, call: _Call, left_s: float, *, is_timed: bool) -> float:

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import sys
 from collections import Counter
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import lru_cache, partial
 from hashlib import blake2b
@@ -321,6 +321,10 @@ class Body:
     def is_recorded(self, name: str) -> bool:
         """Whether an earlier execution finished this step."""
         return name in self.history.rows
+
+    def create_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Start a task of the body. Tasks that other parts of quorate create are not its own."""
+        return asyncio.get_running_loop().create_task(work)
 
     def is_cancelled(self) -> bool:
         """Whether the body has received the cancellation of its run."""

@@ -94,7 +94,7 @@ async def family(body):
         for host in cluster.hosts.values():
             await host.agents.ready()
         host = cluster.hosts["a"]
-        HERE.update(body=body, runs=host.runs, host=host)
+        HERE.update(body=body, runs=host.agents.runs, host=host)
         await host.agents.start(Parent, "parent", hints={"host": "b"})
         run = await host.runs.start(host.agents.get(Parent, "parent").play(), request_id="p")
         try:

@@ -1,0 +1,74 @@
+"""A body's `proxy.ask` that takes effect once, and whose result a step records."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+from quorate.core.errors import RunStarted
+from quorate.core.tasks import shield
+from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
+from quorate.hosts.model.envelope import decode_call
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.messaging.ask_retry import AskHandle
+    from quorate.hosts.agents.messaging.invocation import To
+    from quorate.hosts.agents.runs.call_scopes import BodyScope, StepScope
+
+
+class RecordedAsk:
+    """Implements `AskHandle`.
+
+    Args:
+        scope: The calls of the body.
+        name: The name of the ask in the journal.
+        content: See `Link.content`.
+        to: The recipient, and options with a request ID.
+        body: The encoded arguments.
+        known: What the proxy knows of the method.
+    """
+
+    degraded = False
+
+    def __init__(
+        self, scope: BodyScope, name: str, content: str, to: To, body: bytes, known: ProxyTypeInfo
+    ) -> None:
+        self._calls, self.target, self.method, self._options = to
+        self._name, self._content, self._body, self._known = name, content, body, known
+        self.is_stoppable = is_stoppable(self._options or {}, known)
+        # The body may end without waiting, before the step has started.
+        self._sent = self._send() if scope.must_send(name) else None
+        self.future = scope.create_task(self._result(scope))
+
+    def _send(self) -> AskHandle:
+        return self._calls.ask(self.target, self.method, *decode_call(self._body), self._options)
+
+    async def _result(self, scope: BodyScope) -> Any:
+        answer = await scope.record(self._name, self._answer)
+        if "run" in answer:
+            self.future.add_done_callback(asyncio.Task.exception)  # it need not be awaited
+            text = f"the call started run {answer['run']!r}, which continues"
+            raise RunStarted(text, run=answer["run"])
+        signature = self._known.signature
+        return signature.made(answer["result"]) if signature else answer["result"]
+
+    async def _answer(self, step: StepScope) -> dict[str, Any]:
+        sent = self._sent = self._sent or self._send()
+        await step.link_ask(self._name, self._content)
+        assert sent.future is not None
+        try:
+            return {"result": await shield(sent.future)}
+        except RunStarted as started:
+            return {"run": started.run}
+
+    def cancel(self) -> bool:
+        """See `AskHandle`."""
+        if not self.is_stoppable:
+            return self.future.cancel()
+        if self._sent is not None:
+            self._sent.cancel()
+        return not self.future.done()
+
+    async def give_up(self) -> None:
+        """See `AskHandle`."""
+        self.cancel()
