@@ -88,7 +88,7 @@ async def ask_positions(group: Group, runs: Sequence[Run[Any]]) -> None:
         handle._reported = (Position(*fields), until) if fields else None  # pyright: ignore[reportPrivateUsage]
 
 
-def describe_run(
+def describe(
     group: Group, id_: str, run: rows.RunRow, status: str, position: Position
 ) -> dict[str, Any]:
     """Return the fields of `Run.describe`, except for `not_undone`."""
