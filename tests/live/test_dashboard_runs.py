@@ -217,6 +217,7 @@ async def test_the_list_leads_to_the_cause_of_three_stuck_runs(tmp_path):
         agent = await start_stuck(a)
         await a.runs.start(agent.parent(), request_id="parent", retry=AGAIN)
         reader = Reader(await tabs.new_page())
+        await reader.page.set_viewport_size(PHONE)
         await reader.page.goto(f"http://{a.admin_address}/")
         await reader.signs_in(TOKENS["read"])
         await reader.sees("#view", "Failed runs1")

@@ -120,7 +120,7 @@ async def test_tells_and_work_for_a_missing_agent_are_logged(failures):
         nobody = host.agents.get("nobody")
         nobody.options(delivery="exactly_once").tell.pay()
         await host.runs.start(nobody.hanging())
-        await asyncio.sleep(120)
+        await asyncio.sleep(90)
         assert (len(failures()), total(cluster, "messages"), total(cluster, "runs")) == (4, 3, 1)
 
 
@@ -134,7 +134,7 @@ async def test_an_undo_gets_a_result_that_is_only_in_memory(is_moved, failures):
         await asyncio.sleep(102)
         if is_moved:  # during the undo
             await cluster.kill("b")
-        await asyncio.sleep(20)
+        await asyncio.sleep(12)
         assert (UNDONE, run.not_undone()) == (([], ["connect"]) if is_moved else ([Stuck], []))
         assert len(failures()) == 1 + is_moved
 
