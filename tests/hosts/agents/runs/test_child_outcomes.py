@@ -70,15 +70,15 @@ def test_the_failed_undo_of_a_child_shows_in_its_parent_until_cancel_repeats_it(
 
 
 @pytest.mark.parametrize("form", [awaited, started])
-@pytest.mark.parametrize("on_cancel", ["stop", "finish"])
-async def test_a_child_call_refuses_on_cancel(form, on_cancel):
+@pytest.mark.parametrize(("on_cancel", "status"), [("stop", "cancelled"), ("finish", "done")])
+async def test_on_cancel_says_whether_a_child_ends_with_its_parent(form, on_cancel, status):
     async def body(agent, worker):
-        return await form(agent, worker.options(on_cancel=on_cancel), "x")
+        return await form(agent, worker.options(on_cancel=on_cancel), "x", 10)
 
     async with family(body) as (_, host, run):
-        with pytest.raises(quorate.UsageError, match="on_cancel="):
-            await run
-        assert len(await host.runs.list()) == 1
+        await pause(3)
+        await run.cancel()
+        assert await ended(children_of(host)[0]) == status
 
 
 async def error_has_unknown_outcome(how="fail", *, in_step=False):

@@ -118,7 +118,7 @@ async def test_a_run_that_ends_with_its_replay_keeps_the_warning():
 
 
 @pytest.mark.parametrize("by_name", [False, True])
-async def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step(by_name):
+async def test_an_exactly_once_ask_is_handled_once_in_a_step(by_name):
     async def body(agent, worker):
         await worker.hear("plain")
         worker = (agent.agents.get("worker") if by_name else worker).options(
@@ -130,8 +130,6 @@ async def test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_st
             await note("end")
             return answers
 
-        with pytest.raises(quorate.UsageError, match="in a step"):
-            await worker.hear("refused")
         await worker.options(request_id="given").hear("named")
         FAILING["end"] = 2
         return await quorate.step("charge", charge, retry=3)
@@ -221,7 +219,7 @@ async def unrecorded(scope, id_, wait):
 
 
 SUSPENDS = test_a_call_at_the_position_of_another_suspends_the_run
-ASKS_ONCE = test_an_exactly_once_ask_is_refused_in_a_body_and_handled_once_in_a_step
+ASKS_ONCE = test_an_exactly_once_ask_is_handled_once_in_a_step
 CANCELS = test_a_step_that_is_given_up_cancels_the_child_that_it_awaits
 WARNS = test_other_arguments_only_give_a_warning
 OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
@@ -251,7 +249,6 @@ OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
             test_an_unfinished_child_that_moves_into_another_task_is_not_started_again,
         ),
         ("replay.body.Body.warn_of_arguments", nothing, lambda: run_test(WARNS, call=child)),
-        ("proxy_interceptor.check_unrecorded", nothing, lambda: run_test(ASKS_ONCE, by_name=False)),
         (
             "call_scopes.StepScope.request_id",
             lambda *_: uuid.uuid4().hex,

@@ -377,17 +377,9 @@ async def test_types_streams_random_arguments_and_ordinary_calls_by_name():
         assert len(children_of(host)) == len(await host.runs.list()) - 1 == 4
 
 
-@pytest.mark.parametrize(
-    ("body", "reason"),
-    [
-        (lambda agent, _: quorate.step("own", agent.own_step), "holds the turn"),
-        (lambda _, worker: worker.ask.work("x"), "proxy.ask"),
-        (lambda *_: HERE["host"].agents.get(Worker, "worker").work("x"), "another host"),
-    ],
-)
-async def test_a_call_that_cannot_be_a_child_is_refused(body, reason):
-    async with family(body) as (_, host, run):
-        with pytest.raises(quorate.UsageError, match=reason):
+async def test_a_step_that_holds_the_turn_cannot_await_a_child_of_its_agent():
+    async with family(lambda agent, _: quorate.step("own", agent.own_step)) as (_, host, run):
+        with pytest.raises(quorate.UsageError, match="holds the turn"):
             await run
         assert len(await host.runs.list()) == 1
 
