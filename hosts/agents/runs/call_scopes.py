@@ -52,7 +52,7 @@ class Body(Protocol):
     sequencer: Sequencer
 
     async def step(self, name: str, call: StepCall, /) -> Any: ...
-    def create_task(self, work: Coroutine[Any, Any, Any], /) -> asyncio.Task[Any]: ...
+    def start_task(self, work: Coroutine[Any, Any, Any], /) -> asyncio.Task[Any]: ...
     def is_recorded(self, name: str, /) -> bool: ...
     def warn_of_arguments(self, name: str, /) -> None: ...
 
@@ -440,9 +440,9 @@ class BodyScope:
         sequencer.final_timeout = None  # the timeout has had an effect
         return True
 
-    def create_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    def start_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Start a task of the body."""
-        return self._body.create_task(work)
+        return self._body.start_task(work)
 
     async def record(self, name: str, work: Work) -> Any:
         """Do work as an internal step, and return its recorded result."""

@@ -222,7 +222,8 @@ class ChildCall(Invocation):
     async def _ask_in_step(self, scope: BodyScope, args: Args) -> Any:
         """Record an ask under the name of a child call, since only some hosts may know which."""
         to, child = self._to, self._child(args)
-        name, known = scope.name(to[2], child.content), (to[3] or {}).get(KNOWN, _UNKNOWN)
+        known = cast(ProxyTypeInfo, (to[3] or {}).get(KNOWN, _UNKNOWN))
+        name = scope.name(to[2], child.content)
 
         async def ask(step: StepScope) -> Any:
             await step.link_ask(name, child.content)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import RunStarted
@@ -38,7 +37,7 @@ class RecordedAsk:
         self.is_stoppable = is_stoppable(self._options or {}, known)
         # The body may end without waiting, before the step has started.
         self._sent = self._send() if scope.must_send(name) else None
-        self.future = scope.create_task(self._result(scope))
+        self.future = scope.start_task(self._result(scope))
 
     def _send(self) -> AskHandle:
         return self._calls.ask(self.target, self.method, *decode_call(self._body), self._options)
@@ -46,7 +45,7 @@ class RecordedAsk:
     async def _result(self, scope: BodyScope) -> Any:
         answer = await scope.record(self._name, self._answer)
         if "run" in answer:
-            self.future.add_done_callback(asyncio.Task.exception)  # it need not be awaited
+            self.future.add_done_callback(lambda task: task.exception())  # it need not be awaited
             text = f"the call started run {answer['run']!r}, which continues"
             raise RunStarted(text, run=answer["run"])
         signature = self._known.signature

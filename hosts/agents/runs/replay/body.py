@@ -322,7 +322,7 @@ class Body:
         """Whether an earlier execution finished this step."""
         return name in self.history.rows
 
-    def create_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    def start_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Start a task of the body. Tasks that other parts of quorate create are not its own."""
         return asyncio.get_running_loop().create_task(work)
 
