@@ -19,8 +19,8 @@ QUEUEING_S: Final = 0.25
 """How long commands may queue on links and on the leader."""
 LATENCY_RATIO: Final = 3
 """The window also covers this multiple of the latency, so that it can grow on slow disks."""
-SYNC_DECAY_RATIO: Final = 0.9
-"""One quick sync of a slow disk must not close the window."""
+DECAY_RATIO: Final = 0.9
+"""One quick sync of a slow disk, or one small command among large ones, must not close the window."""
 WINDOW_MAX_S: Final = 2.5
 LATENCY_MAX_S: Final = 0.35
 """A latency may include the queues of other hosts, so windows could drive each other up."""
@@ -37,7 +37,7 @@ class SendWindow:
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
-        self._latency_s = self._sync_s = 0.0
+        self._latency_s = self._sync_s = self._command_bytes = 0.0
         self.sync_s: Callable[[], float] = lambda: 0.0
         """The time of this host's log syncs, which reveals a slow disk under any load."""
         self._abandoned: deque[tuple[int, int]] = deque()
@@ -59,11 +59,12 @@ class SendWindow:
             self._latency_s = min(latency_s, LATENCY_MAX_S)
         # Little's law. A small command may follow a large one that has nearly arrived.
         bytes_per_s = pending.ahead_bytes / max(latency_s, pending.ahead_s)
-        self._sync_s = max(self.sync_s(), SYNC_DECAY_RATIO * self._sync_s)
+        self._sync_s = max(self.sync_s(), DECAY_RATIO * self._sync_s)
         base_s = max(self._latency_s, self._sync_s)
         window_s = min(QUEUEING_S + LATENCY_RATIO * base_s, WINDOW_MAX_S)
-        pipeline_bytes = min(PIPELINE_COMMANDS * pending.size_bytes, bytes_per_s * PIPELINE_S)
-        pipeline_bytes = max(pipeline_bytes, SHARE_COMMANDS * pending.size_bytes)
+        self._command_bytes = max(pending.size_bytes, DECAY_RATIO * self._command_bytes)
+        pipeline_bytes = min(PIPELINE_COMMANDS * self._command_bytes, bytes_per_s * PIPELINE_S)
+        pipeline_bytes = max(pipeline_bytes, SHARE_COMMANDS * self._command_bytes)
         assumed_bytes = BYTES_PER_S_MIN * min(QUEUEING_S + LATENCY_RATIO * self._sync_s, window_s)
         size_bytes = max(bytes_per_s * window_s, assumed_bytes, pipeline_bytes)
         self.size_bytes = min(int(size_bytes), self._bytes_max)

@@ -166,8 +166,9 @@ def test_a_narrow_link_is_not_flooded(seed: int) -> None:
     assert report.verdict == "held", report.findings
 
 
-def test_a_line_of_writes_recovers_with_time_to_spare() -> None:
-    report = TASK.run(TASK.options(7500184))
+@pytest.mark.parametrize("seed", [7500184, 7600016], ids=["one caller", "mixed sizes"])
+def test_a_line_of_writes_recovers_with_time_to_spare(seed: int) -> None:
+    report = TASK.run(TASK.options(seed))
     assert report.verdict == "held", report.findings
 
 
