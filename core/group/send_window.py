@@ -20,7 +20,7 @@ QUEUEING_S: Final = 0.25
 LATENCY_RATIO: Final = 3
 """The window also covers this multiple of the latency, so that it can grow on slow disks."""
 DECAY_RATIO: Final = 0.9
-"""One quick sync of a slow disk, or one small command among large ones, must not close the window."""
+"""Neither one quick sync of a slow disk nor one small command must close the window."""
 WINDOW_MAX_S: Final = 2.5
 LATENCY_MAX_S: Final = 0.35
 """A latency may include the queues of other hosts, so windows could drive each other up."""
