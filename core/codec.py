@@ -152,7 +152,7 @@ def encode_value(value: object, *, depth_max: int = VALUE_DEPTH_MAX) -> bytes:
     """Encode a user's value.
 
     The supported types are None, bool, int (up to 4096 bits), float, str, bytes, bytearray (decoded
-    as bytes), list, tuple (decoded as a list), dict, datetime with a time zone, date, Decimal and
+    as bytes), list, tuple (decoded as a list), dict, datetime (aware or naive), date, Decimal and
     UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum members, sets and
     models are decoded as plain values (see `core/typed`).
 
@@ -334,10 +334,7 @@ def _read_decimal(value: Any, immutable: bool) -> Decimal:
 
 
 def _read_datetime(value: Any, immutable: bool) -> datetime:
-    moment = datetime.fromisoformat(value.replace("Z:", "+00:00:"))
-    if moment.tzinfo is None:
-        raise ValueError("a datetime without a time zone")
-    return moment
+    return datetime.fromisoformat(value.replace("Z:", "+00:00:"))
 
 
 def _read_unreadable(value: Any, immutable: bool) -> Unreadable:
@@ -364,4 +361,4 @@ _RARE: Final = _SEMANTIC | {
     4: _read_decimal,
     _UNREADABLE_TAG: _read_unreadable,
 }
-"""Also decodes values that earlier releases wrote but could not read back."""
+"""Also decodes naive datetimes, and values that earlier releases wrote but could not read back."""

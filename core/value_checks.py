@@ -111,10 +111,18 @@ def fits(value: object, depth_max: int) -> bool:
 def is_odd_time(item: datetime) -> bool:
     """Return whether cbor2 would mishandle the datetime's UTC offset.
 
-    It writes +00:00:30 as "Z:30", and loses an offset's microseconds when decoding.
+    It refuses a naive datetime, writes +00:00:30 as "Z:30", and loses an offset's microseconds.
     """
     offset = item.utcoffset()
     return offset is None or bool(offset.microseconds) or timedelta(0) < offset < _MINUTE
+
+
+def has_naive_time(plain: Any) -> bool:
+    """Return whether a plain value has a naive datetime, which releases up to 0.2.0 cannot read."""
+    kind = type(cast(object, plain))
+    if kind in (dict, list, tuple):
+        return any(map(has_naive_time, plain.items() if kind is dict else plain))
+    return kind is datetime and plain.utcoffset() is None
 
 
 def _is_odd_number(item: Decimal) -> bool:
@@ -232,9 +240,7 @@ def _children(item: object, path: str) -> list[tuple[object, str]]:
 
 def _check_time(item: datetime, path: str) -> None:
     offset = item.utcoffset()
-    if offset is None:
-        raise UsageError(f"{path} is a datetime without a time zone: add one, such as tz=UTC")
-    if offset.microseconds:
+    if offset and offset.microseconds:
         raise UsageError(
             f"{path} is a datetime with the UTC offset {offset}: the offset must be whole seconds"
         )

@@ -17,7 +17,7 @@ import msgspec
 
 from quorate.core.typed import pydantic_support
 from quorate.core.typed.round_trip import ATOMS, Tolerance, difference
-from quorate.core.value_checks import check_value, is_pydantic  # tidy-ok: what the codec accepts
+from quorate.core.value_checks import check_value, has_naive_time, is_pydantic  # tidy-ok: types
 
 Inspect = Callable[[Any, Any], None]
 """Is called with each outermost dataclass and its plain form."""
@@ -107,19 +107,23 @@ def _flatten_set(value: Any, inspect: Inspect | None) -> list[Any]:
 
 
 def _flatten_pydantic(value: object) -> object:
-    kind, reasons = type(value), list[str]()
+    kind, reasons, naive_forms = type(value), list[str](), list[object]()
     is_open = pydantic_support.is_unparametrised(kind)  # the reader supplies its type arguments
     allowed = Tolerance(flattened_fields=is_open, built=False)
     for serialise in pydantic_support.serialisers(value):
         try:
             plain = flatten(serialise(), in_object=True)
             check_value(plain)
-            found = difference(value, read_pydantic(kind, plain), allowed)
+            if (reason := difference(value, read_pydantic(kind, plain), allowed)) is not None:
+                reasons.append(reason)
+            elif has_naive_time(plain):  # prefer the JSON form, which earlier releases use
+                naive_forms.append(plain)
+            else:
+                return plain
         except Exception as error:  # validators and serialisers are the program's own code
-            found = str(error)
-        if found is None:
-            return plain  # pyright: ignore[reportPossiblyUnboundVariable]
-        reasons.append(found)
+            reasons.append(str(error))
+    if naive_forms:
+        return naive_forms[0]
     if hasattr(value, "get_secret_value"):
         raise ValueError(
             f"a {kind.__name__} is never stored or sent implicitly: pass its get_secret_value(), "
