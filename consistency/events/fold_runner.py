@@ -50,26 +50,28 @@ class FoldRunner:
         # Snapshots under "all" are from earlier releases and may hold an event ID twice.
         view = STRONG if how.strong else "distinct"
         fold_id = snapshot_policy.fold_id(fold, start, name=name, version=fold_version, view=view)
-        kept = await self._snapshots(fold_id, how)
+        kept = await self._snapshots(fold_id, how) if fold_id else []
         base = await self._best(kept, target, how)
         version: Version = {} if base is None else dict(base.version)
         state = codec.decode_value(start if base is None else base.state)
         self.counts["snapshots_used"] += base is not None
-        pace, last, made, whole = SnapshotSchedule(self._every), None, list[Snapshot](), True
+        pace, last, made = SnapshotSchedule(self._every), None, list[Snapshot]()
+        may_save = fold_id is not None
         async with aclosing(self._reading.walk(dict(version), target, how)) as walk:
             async for event, counts in walk:
                 if counts and isinstance(event.value, Unreadable):
-                    whole = self._leave_out(event)
+                    may_save = self._leave_out(event)
                 elif counts:
                     state = fold(state, event)
                 version[event.strand], last = event.number, event
                 self.counts["folded"] += 1
-                if pace.folded() and whole:
+                if pace.folded() and may_save:
                     made += self._snapshot(version, event, state)
                     last = None
-        if last is not None and whole and pace.since_start >= self._every:
+        if last is not None and may_save and pace.since_start >= self._every:
             made += self._snapshot(version, last, state)
-        await self._keep(fold_id, kept, made[-snapshot_policy.SLOTS :])
+        if fold_id:
+            await self._keep(fold_id, kept, made[-snapshot_policy.SLOTS :])
         return state
 
     def _leave_out(self, event: Event) -> bool:

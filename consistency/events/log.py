@@ -420,7 +420,8 @@ class EventLog:
             at: The last position to include, as for `read`, or `"latest"`.
             level: The read level, as for `read`.
             session: The session to read in.
-            name: Identifies the fold's snapshots. Defaults to the function's qualified name.
+            name: Identifies the fold's snapshots, and must differ if the values that it captures
+                do. Without it, only a plain function with no closure or defaults has snapshots.
             fold_version: Increase it to ignore old snapshots when code that `fold` calls changes.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.events.event import Event, Version, counted, covers
 from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.value_checks import has_naive_time
 
 FORMAT: Final = 1
 SLOTS: Final = 4
@@ -42,9 +43,19 @@ class Snapshot(NamedTuple):
 
 def fold_id(
     fold: FoldFunction, initial: bytes, *, name: str | None, version: int, view: str
-) -> str:
-    """Return the 32 hex digits that key a fold's snapshots. `view` names the strands it reads."""
-    own = name or getattr(fold, "__qualname__", type(fold).__qualname__)
+) -> str | None:
+    """Return the 32 hex digits that key a fold's snapshots. `view` names the strands it reads.
+
+    A fold that captures values and has no `name` gets None, because its code does not identify it.
+    """
+    if not name and (
+        type(fold) is not FunctionType
+        or fold.__closure__
+        or fold.__defaults__
+        or fold.__kwdefaults__
+    ):
+        return None
+    own = name or f"{fold.__module__}:{fold.__qualname__}"
     hashed = blake2b(digest_size=16)
     for part in (own, str(version), view):
         hashed.update(part.encode() + b"\0")
@@ -92,8 +103,9 @@ def encoded_state(state: Any) -> bytes | None:
         data = codec.encode_value(state)
     except UsageError:
         return None
-    same = len(data) <= STATE_BYTES_MAX and codec.decode_value(data) == state
-    return data if same else None
+    if len(data) > STATE_BYTES_MAX or (plain := codec.decode_value(data)) != state:
+        return None
+    return None if has_naive_time(plain) else data  # it would fail an earlier release's rebuild
 
 
 class Target(NamedTuple):
