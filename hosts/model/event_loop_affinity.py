@@ -15,7 +15,8 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache, partial
-from itertools import islice
+from itertools import islice, pairwise
+from threading import Thread
 from types import (
     BuiltinMethodType,
     CodeType,
@@ -145,8 +146,8 @@ class _Search:
         names = _names(value.__code__, _ATTRIBUTE_READS)  # the built-in `set` is not `Event.set`
         if not _THREAD_AWARE.isdisjoint(names | global_names):
             return False
-        names |= global_names & {"RuntimeError"}  # for `_is_loop_bound`
-        return self.finds([*_referents(value, global_names), *args], names, depth)
+        names |= _uses(value.__code__) | global_names & {"RuntimeError"}  # for `_is_loop_bound`
+        return self.finds([*_referents(value, global_names, names), *args], names, depth)
 
 
 def _is_loop_bound(value: Any, names: frozenset[str]) -> bool:
@@ -157,7 +158,29 @@ def _is_loop_bound(value: Any, names: frozenset[str]) -> bool:
     if issubclass(type(cast(object, value)), MethodType | BuiltinMethodType):
         value, names = value.__self__, frozenset({getattr(value, "__name__", "")})
     kind = type(cast(object, value))
-    return any(not names.isdisjoint(_unsafe_methods(base, names)) for base in kind.__mro__)
+    for base in kind.__mro__:
+        if not names.isdisjoint(_unsafe_methods(base, names)):
+            return base.__module__ != "sqlite3" or _refuses_threads(value)
+    return False
+
+
+def _refuses_threads(database: Any) -> bool:
+    """Try a SQLite connection or cursor in a thread, because `check_same_thread` is unreadable."""
+    limits: list[int] = []
+
+    def probe() -> None:
+        with suppress(Exception):  # `getlimit` checks the thread, and waits for no running query
+            limits.append(getattr(database, "connection", database).getlimit(0))
+
+    (thread := Thread(target=probe)).start()
+    thread.join()
+    return not limits
+
+
+def _unless_safe(name: str, value: object, uses: frozenset[str]) -> object:
+    """Return `value`, or None for an asyncio object of which only safe attributes are read."""
+    unsafe = _UNSAFE_METHODS.get(type(value)) if type(type(value)) is type else None
+    return None if unsafe and uses.isdisjoint(f"{name}.{use}" for use in ("", *unsafe)) else value
 
 
 def _unsafe_methods(kind: type, names: frozenset[str]) -> Iterable[str]:
@@ -178,23 +201,34 @@ def _is_own(module: object) -> bool:
 @lru_cache(maxsize=1024)
 def _names(code: CodeType, operations: tuple[str, ...]) -> frozenset[str]:
     """Return the names that `operations` read in `code`, except in nested async functions."""
-    own = [step.argval for step in dis.get_instructions(code) if step.opname in operations]
-    nested = [
-        _names(one, operations)
-        for one in code.co_consts
-        if isinstance(one, CodeType) and not one.co_flags & inspect.CO_COROUTINE
-    ]
-    return frozenset(own).union(*nested)
+    return frozenset(step.argval for step in _instructions(code) if step.opname in operations)
 
 
-def _referents(fn: FunctionType, names: frozenset[str]) -> Iterator[object]:
+@lru_cache(maxsize=1024)
+def _uses(code: CodeType) -> frozenset[str]:
+    """Return "name.attribute" for each such read in `code`, and "name." for any other use."""
+    return frozenset(
+        f"{step.argval}.{following.argval if following.opname in _ATTRIBUTE_READS else ''}"
+        for step, following in pairwise(_instructions(code))
+        if step.opname in (*_GLOBAL_READS, *_ATTRIBUTE_READS, "LOAD_DEREF")
+    )
+
+
+def _instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    yield from dis.get_instructions(code)
+    for nested in code.co_consts:
+        if isinstance(nested, CodeType) and not nested.co_flags & inspect.CO_COROUTINE:
+            yield from _instructions(nested)
+
+
+def _referents(fn: FunctionType, names: frozenset[str], uses: frozenset[str]) -> Iterator[object]:
     """Yield the closure variables, defaults and globals of `fn`, and the modules it imports."""
-    for cell in fn.__closure__ or ():
+    for name, cell in zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=True):
         with suppress(ValueError):  # not assigned yet
-            yield cell.cell_contents
+            yield _unless_safe(name, cell.cell_contents, uses)
     yield from fn.__defaults__ or ()
     yield from (fn.__kwdefaults__ or {}).values()
-    yield from (fn.__globals__[name] for name in sorted(names) if name in fn.__globals__)
+    yield from (_unless_safe(name, fn.__globals__.get(name), uses) for name in sorted(names))
     if "asyncio" in names:
         yield asyncio
 
@@ -207,12 +241,13 @@ def _parts(value: Any, names: frozenset[str]) -> list[object]:
             with suppress(RuntimeError):  # another thread is changing it
                 return list(islice(items(value), SAMPLE_ITEMS))
     if kind is ModuleType:
-        return [vars(value)[name] for name in sorted(names) if name in vars(value)]
+        return [_unless_safe(name, vars(value).get(name), names) for name in sorted(names)]
     found: list[object] = []
-    for name in sorted(names):
+    for name in sorted(filter(str.isidentifier, names)):
         part = inspect.getattr_static(value, name, None)
         if type(part) is MemberDescriptorType:
             with suppress(AttributeError, TypeError):  # an empty slot, or `value` is the class
                 part = part.__get__(value)
+        part = _unless_safe(name, part, names)
         found.append(MethodType(part, value) if type(part) is FunctionType else part)
     return found
