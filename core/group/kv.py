@@ -522,6 +522,7 @@ class KV:
             LimitExceeded: The transaction or its results are too large. The error's `outcome` says
                 whether the writes were applied.
             LeaseExpired: The lease of a `put` has ended.
+            JobLost: The job of a `finish_job` is no longer running under its `token`.
             Unavailable: The cluster did not confirm the transaction. See the error's `outcome`.
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)

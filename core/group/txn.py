@@ -221,9 +221,10 @@ class FinishJob:
 
     queue: str
     key: str
+    token: int | None = None
 
     def to_command(self, ns: str) -> Command:
-        return (ops.JOB_FINISH, self.queue, self.key)
+        return (ops.JOB_FINISH, self.queue, self.key, *(() if self.token is None else [self.token]))
 
 
 Operation = Put | Get | GetPrefix | Delete | FinishJob
@@ -286,21 +287,23 @@ def delete(key: str) -> Delete:
     return Delete(key)
 
 
-def finish_job(queue: str, id: str) -> FinishJob:
+def finish_job(queue: str, id: str, *, token: int | None = None) -> FinishJob:
     """Describe the completion of a running job, with the result None, for `Then` or `Else`.
 
-    The job is then done if and only if the branch's writes are stored. It does not matter which
-    worker has the job, and that worker's own report is ignored. The transaction raises `UsageError`
-    until all hosts run a release that has this operation.
+    The job is then done if and only if the branch's writes are stored. The worker's own report is
+    ignored. The transaction raises `UsageError` below command version 9, or 10 with a `token`.
 
     Args:
         queue: The name of the queue.
         id: The ID of the job.
+        token: The `job.token` of the caller's take. If the job is no longer running under it, the
+            transaction runs neither branch and raises `JobLost`. Without a token, it does not
+            matter which worker has the job.
 
     Returns:
         The operation. Its result is False if the job is not running or the queue is a pipeline.
     """
-    return FinishJob(queue, id)
+    return FinishJob(queue, id, token)
 
 
 class _Part:

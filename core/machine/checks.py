@@ -154,9 +154,10 @@ def _txn_compare(compare: Any) -> None:
 
 
 def _finish_job(command: Sequence[Any]) -> None:
-    _, _, queue, id_ = command
+    _, _, queue, id_, token = command if len(command) > 4 else (*command, 0)
     check_queue(queue)
     check_id(id_)
+    _int("token", token)
 
 
 _TXN_CHECKS: Final[dict[int, Check]] = {

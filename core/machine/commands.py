@@ -26,7 +26,7 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # with a `Ttl`, 6 jobs (`jobs/job_commands.py`) and the version in a tick, 7 large values
 # (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
 # of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
-# 10 shares a batch of jobs among the idle workers.
+# 10 shares a batch of jobs among the idle workers, and adds a token to `finish_job`.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -40,6 +40,7 @@ KNOWN_JOBS_VERSION: Final = 9
 OFFERS_VERSION: Final = 9
 FINISH_JOB_VERSION: Final = 9
 SHARED_BATCH_VERSION: Final = 10
+FINISH_TOKEN_VERSION: Final = 10
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 
 from quorate.core.errors import (
     CompareFailed,
+    JobLost,
     LeaseExpired,
     LimitExceeded,
     LockLost,
@@ -59,6 +60,7 @@ REMINDERS_FULL: Final = failed("reminders_full")
 REQUEST_REUSED: Final = failed("request_reused")
 REQUESTS_FULL: Final = failed("requests_full")
 JOBS_MOVED: Final = failed("jobs_moved")
+JOB_LOST: Final = failed("job_lost")
 UPLOAD_GONE: Final = failed("upload_gone")
 
 _OWNERS_AT: Final = AgentRecord._fields.index("owners")
@@ -116,6 +118,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
         "too many request IDs were used recently, in this namespace, store or topic or in total",
     ),
     "jobs_moved": (NotCommitted, "the group has just switched to its job commands: try again"),
+    "job_lost": (JobLost, "the job is no longer running under this token; nothing was changed"),
     "upload_gone": (NotCommitted, "the upload of a large value expired before it was used"),
     "too_large": (
         LimitExceeded,

@@ -21,6 +21,7 @@ from quorate.core import codec
 from quorate.core.machine import ops
 from quorate.core.machine.commands import (
     FINISH_JOB_VERSION,
+    FINISH_TOKEN_VERSION,
     KEY_ORDER_VERSION,
     KNOWN_JOBS_VERSION,
     SHARED_BATCH_VERSION,
@@ -50,7 +51,14 @@ from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_pref
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
-from quorate.core.machine.results import JOBS_MOVED, MALFORMED, NOT_FOUND, Result, failure_code
+from quorate.core.machine.results import (
+    JOB_LOST,
+    JOBS_MOVED,
+    MALFORMED,
+    NOT_FOUND,
+    Result,
+    failure_code,
+)
 from quorate.core.machine.store import JOBS, KV
 from quorate.core.machine.write_batch import WriteBatch
 
@@ -87,15 +95,20 @@ class JobApplier:
             compares = command[2]
             if compares and compares[0][0] in namespaces and old.is_frozen:
                 return JOBS_MOVED
-            if all(operation[0] != ops.JOB_FINISH for operation in (*command[3], *command[4])):
+            finishes = [part for part in (*command[3], *command[4]) if part[0] == ops.JOB_FINISH]
+            if not finishes:
                 return run(command)
-            if self._table.version() < FINISH_JOB_VERSION:
+            fenced = [part for part in finishes if len(part) > 3]
+            if self._table.version() < (FINISH_TOKEN_VERSION if fenced else FINISH_JOB_VERSION):
                 return MALFORMED  # as the members of earlier releases answer
+            for _, name, id_, token in fenced:
+                if (row := self._table.running.get((name, id_))) is None or row.token != token:
+                    return JOB_LOST
             if failure_code(result := run(command)):
                 return result
             for at, operation in enumerate(command[3 if result[1] else 4]):
                 if operation[0] == ops.JOB_FINISH:
-                    result[2][at] = [int(self._finish(*operation[1:]))]
+                    result[2][at] = [int(self._finish(*operation[1:3]))]
             return result
 
         return guarded
