@@ -390,8 +390,8 @@ class Stopped(NotCommitted):
     """The host is stopped or stopping, so the call was not started."""
 
 
-class RemovedFromCluster(NotCommitted):
-    """This host is no longer a member of the cluster."""
+class RemovedFromCluster(NoQuorum, NoLeader):
+    """This host is no longer a member of the cluster, so it has no majority and no leader."""
 
 
 class Timeout(NotCommitted, TimeoutError):

@@ -7,6 +7,7 @@ read back before it is sent, and refused if it would change.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
@@ -143,12 +144,12 @@ def _check_dataclass(value: object, plain: object) -> None:
 
 
 def check_type(wanted: Any) -> Any:
-    """Return the argument `type=`. Raises `WrongType` unless it is a type or None."""
+    """Return the argument `type=`. Warns unless it is a type or None."""
     if wanted is None or isinstance(wanted, type) or get_origin(wanted) is not None:
         return wanted
-    if wanted.__class__.__module__ in ("typing", "typing_extensions"):  # such as a `NewType`
-        return wanted
-    raise WrongType(f"type= takes a type, such as int or list[str], not {wanted!r:.60}")
+    if wanted.__class__.__module__ not in ("typing", "typing_extensions"):  # as of a `NewType`
+        warnings.warn(f"type= takes a type, such as list[str], not {wanted!r:.60}", stacklevel=3)
+    return wanted
 
 
 def read(value: object, wanted: TypeForm[T], what: str) -> T:

@@ -8,6 +8,7 @@ leader sends it for whatever remains. A job stays in the outbox while its queue 
 from __future__ import annotations
 
 import asyncio
+import warnings
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from contextvars import Context
@@ -47,11 +48,9 @@ def committing_turn(delivery: str | None) -> Turn | None:
         return None
     holder: Any = turn.activation
     if holder.anonymous:
-        raise UsageError(
-            'delivery="exactly_once" needs an agent with a name, because the turns of an anonymous '
-            "agent have no commit to carry the job: start the agent with a name, or omit delivery="
-        )
-    return turn
+        text = "an anonymous agent puts an exactly_once job even if its turn fails: name the agent"
+        warnings.warn(text, stacklevel=1)
+    return None if holder.anonymous else turn
 
 
 async def put_in_run(

@@ -56,7 +56,7 @@ def test_keys_lists_watches_and_copies(either):
 
 
 @pytest.mark.parametrize("wrong", ["int", 0, (int, str), [int], len, Item("tea", 1)])
-def test_a_type_argument_that_is_not_a_type_fails_at_the_call(either, wrong):
+def test_a_type_argument_that_is_not_a_type_warns_at_the_call(either, wrong):
     cluster, name = either
     kv, store = cluster.kv, cluster.store("untyped")
     calls = [kv.watch, kv.follow, cluster.registry.watch, cluster.election("e").watch]
@@ -67,7 +67,7 @@ def test_a_type_argument_that_is_not_a_type_fails_at_the_call(either, wrong):
     if name == "host":
         calls.append(store.events("e").watch)
     for call in calls:
-        with pytest.raises(quorate.UsageError, match="type= takes a type"):
+        with pytest.warns(UserWarning, match="type= takes a type"):
             call(type=wrong)
 
 
