@@ -76,7 +76,7 @@ class AgentComponents:
         self.classes.register(Keeper)  # before any listener, so that it does not trigger a join
         self.bindings = Bindings(context.group)
         self.hosts = AgentHosts(context.group, context.is_up)
-        self.directory = Directory(context.group, self.hosts, context.loop)
+        self.directory = Directory(context.group, self.hosts, self.classes, context.loop)
         self.lease = HostLease(context, self.classes)
         self.states = AgentStates(context, self.bindings)
         self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group.clock.wall)
@@ -125,6 +125,7 @@ class AgentComponents:
             self.job_outbox,
             self.calls.method_of,
             self.calls.common_name,
+            self.directory.check_class,
         )
 
     def _add_activations(self, context: AgentContext) -> None:

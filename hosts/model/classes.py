@@ -114,6 +114,8 @@ class AgentClass:
     """Former name -> current name, of private methods too."""
     limits_mailbox: bool = False
     """Whether the application has asked for the mailbox's limit, even with default values."""
+    lineage: list[str] = field(default_factory=list[str])
+    """The current and former kinds of the class and of its base classes."""
 
     @property
     def kinds(self) -> tuple[str, ...]:
@@ -305,6 +307,8 @@ def inspect_class(cls: object, base: AgentBaseTypes) -> AgentClass:
         )
     _check_options(cls, kind)
     found = AgentClass(kind, cls, former_kinds=former_kinds_of(cls), renamed=renamed_methods(cls))
+    bases = [owner for owner in cls.__mro__ if base.cls in owner.__mro__[1:]]
+    found.lineage = [name for owner in bases for name in (kind_of(owner), *former_kinds_of(owner))]
     hooks, taken = _names(base.cls), _names(base.proxy)
     for name, value in inspect.getmembers(cls, inspect.isfunction):
         if name.startswith("_"):

@@ -56,6 +56,12 @@ def kind_of(cls: type[Any]) -> str:
     )
 
 
+def is_script_alias(kind: str, other: str) -> bool:
+    """Return whether two kinds may be one class: a script is `__main__` only in its own process."""
+    (module, _, name), (other_module, _, other_name) = kind.partition(":"), other.partition(":")
+    return name == other_name != "" and "__main__" in (module, other_module)
+
+
 def former_kinds_of(cls: type[Any]) -> tuple[str, ...]:
     """Return the former kinds of a class. A subclass with another kind does not inherit them.
 

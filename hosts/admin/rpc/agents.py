@@ -25,12 +25,12 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.client.frames import PATIENT_OPTION
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.former_names import is_script_alias
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import PATIENT
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
 
-MAIN: Final = "__main__"
 METHOD_CHARS_MAX: Final = 256
 SECONDS_MAX: Final = 365 * 86_400
 OPTIONS: Final = {
@@ -66,17 +66,11 @@ async def _kind(agents: Agents, text: str, timeout_s: float) -> str:
     try:
         return await agents.given_now(text, timeout=timeout_s)
     except UnknownClass:
-        same = set(map(agents.given, _script_kinds(agents, text)))  # An old kind is the same class.
+        # An old kind is the same class.
+        same = {agents.given(kind) for kind in agents.classes() if is_script_alias(kind, text)}
         if len(same) != 1:
             raise
         return same.pop()
-
-
-def _script_kinds(agents: Agents, text: str) -> list[str]:
-    """Return the kinds that may be the class `text`, if either of the two is in a script."""
-    module, _, name = text.partition(":")
-    kinds = [kind.partition(":") for kind in agents.classes()]
-    return ["".join(one) for one in kinds if name and one[2] == name and MAIN in (module, one[0])]
 
 
 def opened(
@@ -102,7 +96,7 @@ def opened(
             left_s = max(0.0, until - now())
             await agents.start(kind, name, on_conflict="use_existing", timeout=left_s, **words[1])
 
-        options[KNOWN] = known._replace(starts=starts)
+        options[KNOWN] = known._replace(starts=starts, kind=words[0])
     return check_name(name), method, *decode_call(body), options
 
 
@@ -236,7 +230,7 @@ async def scan(
     agents = call.host.agents
     await agents.list(limit=1)  # catches up with the cluster
     for kind in set(kinds or ()) - agents.classes().keys():
-        if len(same := _script_kinds(agents, kind)) == 1:
+        if len(same := [own for own in agents.classes() if is_script_alias(own, kind)]) == 1:
             kinds = (*(kinds or ()), *same)
     where: Any = {"kind": kinds, "host": host, "status": status, "meta": meta}
     found = agents.list(pattern, prefix=prefix, limit=limit, after=after, **where)

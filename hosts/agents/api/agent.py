@@ -48,6 +48,8 @@ class AgentServices:
     """Looks up a method by (agent, method name), if this host knows the agent's class."""
     common_name: Callable[[str, str], str]
     """Maps (agent, method) to the method name that every host accepts."""
+    check_class: Callable[[str, str, float], Awaitable[None]]
+    """See `Directory.check_class`."""
 
 
 def _services(activation: Activation) -> AgentServices:

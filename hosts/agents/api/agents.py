@@ -772,7 +772,8 @@ class Agents(PublicApi):
 
         `get("cart:7")` returns an untyped proxy. `get(Cart, "cart:7")` returns a typed proxy: it
         checks arguments and converts results according to the annotations of the methods, and its
-        first message starts the agent if necessary.
+        first message starts the agent if necessary. Its calls raise `WrongType` if the name belongs
+        to an agent of another class.
 
         Args:
             cls: The class, its kind, a `Pool` or a `Supervisor`. If this is the only argument, it
@@ -817,7 +818,7 @@ class Agents(PublicApi):
         if isinstance(cls, Blueprint):
             return cls.found_as(self._known, self._classes, name, start)
         found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
-        methods = {} if found is None else found.methods
+        kind, methods = (cls, {}) if found is None else (found.kind, found.methods)
         if start is None:
             if not any(method.signature for method in methods.values()):
                 return self.get(name)
@@ -827,7 +828,7 @@ class Agents(PublicApi):
             left_s = max(0.0, until - self._now())
             await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start)
 
-        return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
+        return AgentProxy(self._calls, name, None, KnownClass(methods, starts, kind))
 
     @property
     def runs(self) -> Runs:

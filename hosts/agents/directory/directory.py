@@ -11,9 +11,12 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
+from quorate.core.errors import WrongType
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
+from quorate.hosts.model.classes import Classes
+from quorate.hosts.model.former_names import is_script_alias
 
 CACHED_RECORDS_MAX: Final = 262_144
 ENDED_RECORDS_MAX: Final = 1024
@@ -38,9 +41,12 @@ class Location(NamedTuple):
 class Directory:
     """A cache of the agent bindings that this host has applied."""
 
-    def __init__(self, group: Group, hosts: AgentHosts, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, group: Group, hosts: AgentHosts, classes: Classes, loop: asyncio.AbstractEventLoop
+    ) -> None:
         self._group = group
         self._hosts = hosts
+        self._classes = classes
         self._loop = loop
         self._cache: dict[str, AgentRecord] = {}
         self._ended: dict[str, AgentRecord] = {}
@@ -114,6 +120,36 @@ class Directory:
             for row in self._hosts.rows.values()
             if kind in row.classes and row.id != self._group.host_id
         ]
+
+    def class_error(self, name: str, kind: str) -> WrongType | None:
+        """Return an error if the agent is not an instance of `kind`, and both classes are known."""
+        if not kind or (record := self.lookup(name)) is None or record.kind == kind:
+            return None
+        if (local := self._classes.get(record.kind)) and kind in local.lineage:
+            return None
+        actual = self._lineage(record.kind)
+        kinds = wanted.kinds if (wanted := self._classes.get(kind)) else (kind,)
+        is_instance = any(base in kinds or is_script_alias(base, kind) for base in actual)
+        if is_instance or not actual or not self._lineage(kind):
+            return None
+        return WrongType(
+            f"agent {name!r} has the class {record.kind!r}, not {kind!r}: all classes share one "
+            "set of names, so give each class its own prefix, as in 'order:42'"
+        )
+
+    def _lineage(self, kind: str) -> set[str]:
+        """Return a class's lineage on all hosts, whose code differs during a deploy."""
+        local = self._classes.get(kind)
+        remote = [row.lineages.get(kind, ()) for row in self._hosts.rows.values() if row.lineages]
+        return set(local.lineage if local else ()).union(*remote)
+
+    async def check_class(self, name: str, kind: str, until: float) -> None:
+        """Raise `class_error` once this host has caught up, as the agent may have been replaced."""
+        if self.class_error(name, kind):
+            left_s = max(0.0, until - self._group.clock.monotonic())
+            await self._group.read_point("linearizable", min(left_s, self._group.timeout_s))
+            if error := self.class_error(name, kind):
+                raise error
 
     # --- events -----------------------------------------------------------------------------------
 

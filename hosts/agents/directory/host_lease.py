@@ -219,6 +219,7 @@ class HostLease:
             self.draining,
             SPEAKS,
             self._classes.method_names(),
+            {kind: cls.lineage for cls in self._classes.all() for kind in cls.kinds},
         )
 
     async def _tell(self, timeout_s: float) -> None:

@@ -42,6 +42,8 @@ class HostRow(NamedTuple):
     """See `SPEAKS`. Hosts of the first release omit it."""
     methods: dict[str, str] | None = None
     """Kind -> the method names that it accepts, separated by spaces; None in older releases."""
+    lineages: dict[str, list[str]] | None = None
+    """Kind -> `AgentClass.lineage`; None in older releases."""
 
 
 def row_value(row: HostRow) -> bytes:

@@ -76,6 +76,7 @@ class Calls:
         self._methods = LocalMethods(activations.live, directory, classes)
         self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
+        self._class_error = directory.class_error
         self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
         self._log_losses = partial(dead_letters.log_losses, context.on_problem)
@@ -287,6 +288,7 @@ class Calls:
             activation is not None
             and not (self._holds and target in self._holds)
             and not (self._routes and target in self._routes)
+            and not (message.known and self._class_error(target, message.known.kind))
         ):
             try:
                 activation.accept(message)

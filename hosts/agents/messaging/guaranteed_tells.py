@@ -250,21 +250,23 @@ class GuaranteedSender:
         """Send a guaranteed tell. Raises `UsageError`, `Overloaded`, `NotCommitted`, `Stopped`."""
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
-        turn, starts = current_turn.get(), None
+        turn, starts, kind = current_turn.get(), None, ""
         if KNOWN in options:
             options, known = taken_out(options, args, kwargs)
-            starts = known.starts
+            starts, kind = known.starts, known.kind
         retry: Retry = options.get("retry") or RETRY
         body = wire.encode_call(args, kwargs, method)
         if options["delivery"] == "exactly_once" and _commits(turn) and home_of(target) is None:
             assert turn is not None
+            if error := self._directory.class_error(target, kind):
+                raise error
             self._with_commit(turn, target, method, body, options.get("consistency"), retry)
             if starts is not None and self._directory.lookup(target) is None:
                 turn.on_closed.append(partial(self._start, turn, starts))
             return
         sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
         if starts is not None:
-            sent[KNOWN] = ProxyTypeInfo(None, starts)
+            sent[KNOWN] = ProxyTypeInfo(None, starts, kind=kind)
         if options["delivery"] == "exactly_once":
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)

@@ -46,6 +46,8 @@ class ProxyTypeInfo(NamedTuple):
     """The limit of runs per key that the method declares."""
     on_cancel: str | None = None
     """The cancellation policy that the method declares."""
+    kind: str = ""
+    """The kind of the class of which the agent must be an instance, if any."""
 
 
 class KnownClass(NamedTuple):
@@ -53,11 +55,12 @@ class KnownClass(NamedTuple):
 
     methods: Mapping[str, Method]
     starts: Starts | None = None
+    kind: str = ""
 
     def options(self, method: str, options: dict[str, Any] | None) -> dict[str, Any] | None:
         """Return the options for calls of this method."""
         found = self.methods.get(method)
-        known = ProxyTypeInfo(None, self.starts)
+        known = ProxyTypeInfo(None, self.starts, kind=self.kind)
         if found is not None:
             renamed = found if found.former_names else None
             known = ProxyTypeInfo(
@@ -67,6 +70,7 @@ class KnownClass(NamedTuple):
                 renamed,
                 found.key_limit,
                 found.on_cancel,
+                self.kind,
             )
         return {**(options or {}), KNOWN: known} if any(known) else options
 

@@ -60,6 +60,10 @@ OVERTAKEN_NAMES_MAX: Final = 4096
 OnDead = Callable[[str, Message, str], None]
 
 
+def _wanted_kind(message: Message) -> str:
+    return message.known.kind if isinstance(message, OutgoingMessage) and message.known else ""
+
+
 class MessageRouter:
     """The message router of one host."""
 
@@ -113,8 +117,10 @@ class MessageRouter:
         if home is not None:
             self.send_to(target, home, 0, message)
             return
-        record = self._directory.lookup(target)
-        if record is not None and self._directory.runs(record):
+        record, kind = self._directory.lookup(target), _wanted_kind(message)
+        # A hold confirms the mismatch, because this host's record may be outdated.
+        is_other_class = kind and self._directory.class_error(target, kind)
+        if record is not None and self._directory.runs(record) and not is_other_class:
             route = self.routes.get(target)
             if route is None or route.host == record.host or route.quiet:
                 self.send_to(target, record.host, record.epoch, message)
@@ -279,6 +285,8 @@ class MessageRouter:
                 host, epoch = await self._place(target, hold, until)
                 if not host or await self._flush(target, hold):
                     continue
+                if await self._refuse_other_classes(target, hold, until):
+                    continue
                 if self.holds.get(target) is hold:
                     del self.holds[target]
                 for closed in hold.closed and {**hold.closed, host: None}:
@@ -364,6 +372,19 @@ class MessageRouter:
             await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
             return "", 0
         return host, record.epoch
+
+    async def _refuse_other_classes(self, target: str, hold: HeldMessages, until: float) -> bool:
+        """Fail the messages for another class. Returns whether the lookup must be repeated."""
+        kinds = dict.fromkeys(map(_wanted_kind, hold.messages()))
+        suspects = [kind for kind in kinds if self._directory.class_error(target, kind)]
+        for kind in suspects:
+            try:
+                await self._directory.check_class(target, kind, until)
+            except QuorateError as error:
+                for message in hold.messages():
+                    if _wanted_kind(message) == kind:
+                        self.end_badly(target, message, error)
+        return bool(suspects)
 
     def _refuse_cut_off(self, target: str) -> None:
         if self._context.cut_off():

@@ -80,6 +80,8 @@ class Child(NamedTuple):
     delay_s: float = 0.0
     key: str = ""
     key_limit_runs: int = 0
+    kind: str = ""
+    """See `ProxyTypeInfo.kind`."""
 
 
 class Children:
@@ -232,8 +234,10 @@ class Children:
             return True
         if stored is not None and stored.identity == link.identity and link.awaited:
             link = link._replace(child=stored.child)
+        until = self._group.clock.monotonic() + CALL_S
         if call.starts is not None and self._machine.agent(link.agent) is None:
-            await call.starts(self._group.clock.monotonic() + CALL_S)
+            await call.starts(until)
+        await self.activation.host.services.check_class(link.agent, call.kind, until)
         record = self._machine.kv_get(link.child, RUNS)
         child = None if record is None else read_run(record.value)
         if child is not None and call.method:

@@ -138,7 +138,7 @@ class ChildCall(Invocation):
         asked_id = str(options.get("request_id", ""))
         content = content_of(f"agent {agent!r}", [method, asked_id], body)
         id_ = asked_id and check_id(id_ or asked_id)
-        child = Child(agent, method, body, content, known.starts, asked_id, id_)
+        child = Child(agent, method, body, content, known.starts, asked_id, id_, kind=known.kind)
         return child._replace(detached=self._detached, timeout_s=options.get("timeout"))
 
     def _name(self, scope: StepScope | BodyScope, child: Child, asked_id: str = "") -> str:
@@ -204,7 +204,7 @@ class ChildCall(Invocation):
             name = self._name(scope, child)
             options.setdefault("request_id", scope.child_id(name, child))
             if KNOWN in options:  # a replay must not start the agent again
-                options[KNOWN] = options[KNOWN]._replace(starts=None)
+                options[KNOWN] = options[KNOWN]._replace(starts=None, kind="")
 
         async def start(id_: str, delay_s: float, key: str, key_limit_runs: int) -> bool:
             if isinstance(scope, StepScope) and not scope.owns(id_):

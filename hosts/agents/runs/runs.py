@@ -199,6 +199,7 @@ class Runs(PublicApi):
             await self._group.read_time_ms(left_s)
         if call.known.starts is not None and self._directory.lookup(call.agent) is None:
             await call.known.starts(until)
+        await self._directory.check_class(call.agent, call.known.kind, until)
         return max(0.0, until - now())
 
     async def _prepare_key(self, left_s: float) -> float:
