@@ -16,7 +16,6 @@ from typing import Any, Final, NamedTuple, cast
 from quorate.consistency.events.event import Event, Version, counted, covers
 from quorate.core import codec
 from quorate.core.errors import UsageError
-from quorate.core.value_checks import has_naive_time
 
 FORMAT: Final = 1
 SLOTS: Final = 4
@@ -48,15 +47,12 @@ def fold_id(
 
     A fold that captures values and has no `name` gets None, because its code does not identify it.
     """
-    if not name and (
-        type(fold) is not FunctionType
-        or fold.__closure__
-        or fold.__defaults__
-        or fold.__kwdefaults__
-    ):
+    is_plain = type(fold) is FunctionType and not fold.__closure__
+    if not name and (not is_plain or fold.__defaults__ or fold.__kwdefaults__):
         return None
     own = name or f"{fold.__module__}:{fold.__qualname__}"
-    hashed = blake2b(digest_size=16)
+    # The salt hides snapshots from releases up to 0.2.0, which cannot read a naive datetime.
+    hashed = blake2b(digest_size=16, salt=b"2")
     for part in (own, str(version), view):
         hashed.update(part.encode() + b"\0")
     hashed.update(initial + b"\0")
@@ -103,9 +99,8 @@ def encoded_state(state: Any) -> bytes | None:
         data = codec.encode_value(state)
     except UsageError:
         return None
-    if len(data) > STATE_BYTES_MAX or (plain := codec.decode_value(data)) != state:
-        return None
-    return None if has_naive_time(plain) else data  # it would fail an earlier release's rebuild
+    same = len(data) <= STATE_BYTES_MAX and codec.decode_value(data) == state
+    return data if same else None
 
 
 class Target(NamedTuple):

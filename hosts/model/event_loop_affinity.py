@@ -241,7 +241,9 @@ def _parts(value: Any, names: frozenset[str]) -> list[object]:
             with suppress(RuntimeError):  # another thread is changing it
                 return list(islice(items(value), SAMPLE_ITEMS))
     if kind is ModuleType:
-        return [_unless_safe(name, vars(value).get(name), names) for name in sorted(names)]
+        return [
+            _unless_safe(name, vars(cast(object, value)).get(name), names) for name in sorted(names)
+        ]
     found: list[object] = []
     for name in sorted(filter(str.isidentifier, names)):
         part = inspect.getattr_static(value, name, None)

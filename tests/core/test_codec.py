@@ -132,7 +132,6 @@ def _wide(levels: int) -> list[Any]:
         (object(), "object"),
         ({"a": [1, {"b": memoryview(b"")}]}, r"value\['a'\]\[1\]\['b'\] is a .*memoryview"),
         (2**4097, "4096 bits"),
-        (dt.datetime(2024, 1, 1), "time zone"),
         ("\ud800", "Unicode"),
         (Decimal("nan"), "finite"),
         (_cyclic(), "contains itself"),

@@ -109,7 +109,7 @@ def test_the_levels_of_what_is_written_as_a_tag_count(leaf: Any, levels: int) ->
     ("value", "why"),
     [
         (Decimal("1" * 1234), r"value is a Decimal of 1234 digits"),
-        ({"at": [dt.datetime.now()]}, r"value\['at'\]\[0\] is a datetime without a time zone"),
+        ({"at": [object()]}, r"value\['at'\]\[0\] is a builtins.object"),
         (NOON.replace(tzinfo=dt.timezone(dt.timedelta(microseconds=5))), "whole seconds"),
         ({"name": "\ud800"}, r"value\['name'\] is a string that is not valid Unicode"),
         ({"\ud800": 1}, "Unicode"),

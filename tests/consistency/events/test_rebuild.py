@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 import pytest
@@ -109,6 +110,29 @@ async def test_a_late_event_is_folded_in_its_place(cluster: LogHosts, /) -> None
     assert after["order"] == [*range(10), 1000, *range(10, 30)]
     stamp = (await a.read())[-1].stamp
     assert (await a.rebuild(total, EMPTY, at=stamp))["order"] == after["order"]
+
+
+async def test_folds_that_capture_values_share_no_snapshots(cluster: LogHosts, /) -> None:
+    class Scaled(int):
+        def __call__(self, state: Any, event: Event) -> Any:
+            return state + self
+
+    def folds(factor: int) -> list[Any]:
+        return [
+            *(Scaled(factor), Scaled(factor).__call__, partial(Scaled.__call__, factor)),
+            lambda state, _: state + factor,
+            lambda state, _, step=factor: state + step,
+            lambda state, _, *, stride=factor: stride + state,
+        ]
+
+    a, _, _ = cluster.open(snapshot_every=5)
+    for _ in range(20):
+        await a.append(1)
+    for factor in (1, 2):
+        assert {await a.rebuild(fold, 0) for fold in folds(factor)} == {20 * factor}
+    before = folded(a)
+    assert [await a.rebuild(Scaled(3), 0, name="triple") for _ in range(2)] == [60, 60]
+    assert folded(a) == before + 20
 
 
 async def test_a_changed_fold_is_not_fed_an_old_state(cluster: LogHosts, /) -> None:
@@ -231,8 +255,8 @@ def test_a_fold_has_one_name_as_long_as_it_is_the_same() -> None:
             return state
 
     names = [
-        fold_id(one, start, name=None, version=version, view=view)
-        for one in (fold, Fold())
+        fold_id(one, start, name=name, version=version, view=view)
+        for one, name in ((fold, None), (Fold(), "object"))
         for start in (b"a", b"b")
         for version in (0, 1)
         for view in ("strong", "all")

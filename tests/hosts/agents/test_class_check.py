@@ -6,6 +6,7 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.directory.directory import Directory
+from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, on_three_hosts, with_and_without_bug
 
 
@@ -63,7 +64,7 @@ def test_no_call_reaches_an_agent_of_another_class(caller, is_injected, monkeypa
         outcomes.extend(await asyncio.gather(*calls, return_exceptions=True))
         for delivery in ("at_most_once", "at_least_once", "exactly_once"):
             order.options(delivery=delivery).tell.cancel()
-        await asyncio.sleep(10)
+        await pause(10)
         outcomes.extend(host.agents.dead_letters())
         assert await customer.is_cancelled() == is_injected
 

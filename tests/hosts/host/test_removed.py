@@ -23,8 +23,9 @@ async def says_so(host):
         lambda: host.agents.start(Cart, "cart"),
         lambda: host.ready(1),
     ):
-        with pytest.raises(quorate.RemovedFromCluster):
+        with pytest.raises(quorate.RemovedFromCluster) as raised:
             await call()
+        assert {quorate.NoQuorum, quorate.NoLeader} < set(raised.type.__mro__)  # as in 0.1.0
     assert "was removed" in (await host.health()).text
     assert "was removed" in not_ready_reason(host.status())
     assert [event["kind"] for event in host.runtime.host_log.recent()].count("host.removed") == 1

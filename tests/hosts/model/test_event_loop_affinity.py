@@ -134,3 +134,26 @@ async def test_in_virtual_time_a_plain_handler_runs_inline(cluster, beside):
     queue = cluster.hosts["a"].queue("q")
     beside(queue.work(lambda _: [threading.get_ident(), quorate.request_id.get()]))
     assert await (await queue.put(1, request_id="j")) == [threading.get_ident(), "j"]
+
+
+def test_only_the_use_of_the_object_itself_counts():
+    event, flag = asyncio.Event(), threading.Event()
+    signal = Signal(event)
+    safe = [lambda: event.is_set() or flag.set(), lambda: signal.event.is_set() or flag.set()]
+    assert misplaced(safe, False) == []
+    unsafe = [
+        lambda: event.is_set() or event.set(),
+        lambda: (event if event.is_set() else flag).set(),
+        lambda: [alias.set() for alias in (signal.event, flag)],
+    ]
+    assert misplaced(unsafe, True) == []
+
+
+@on_three_hosts
+async def test_sqlite_needs_the_loop_only_if_it_refuses_threads(_cluster, _):
+    def users(db, cursor):
+        return [db.execute, lambda: db.commit(), lambda: cursor.execute("select 1")]
+
+    for refuses in (False, True):
+        with closing(sqlite3.connect(":memory:", check_same_thread=refuses)) as db:
+            assert misplaced(users(db, db.cursor()), refuses) == []

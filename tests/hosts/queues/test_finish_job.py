@@ -7,7 +7,7 @@ import pytest
 import quorate
 from quorate import Else, If, Then, exists, finish_job, put
 from quorate.core.machine import ops
-from quorate.core.machine.commands import FINISH_JOB_VERSION
+from quorate.core.machine.commands import FINISH_JOB_VERSION, FINISH_TOKEN_VERSION
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.queue import Stage
 from quorate.hosts.queues import fetcher
@@ -82,14 +82,43 @@ async def test_only_a_running_job_outside_a_pipeline_is_finished(cluster, beside
         await finish("*", "id")
 
 
-def test_finish_job_is_refused_until_all_members_have_it(monkeypatch):
-    upgrade = add_old_member(monkeypatch, lacks=FINISH_JOB_VERSION)
+@pytest.mark.parametrize("has_token", [False, True])
+def test_a_token_stops_a_worker_that_has_lost_its_job(has_token):
+    @on_three_hosts
+    async def scenario(cluster, _):
+        kv, queue = cluster.hosts["a"].kv, cluster.hosts["a"].queue("q")
+
+        def finish(job):
+            token = job.token if has_token else None
+            then = Then(put("result", job.token), finish_job("q", job.id, token=token))
+            return kv.txn(then, request_id=str(job.token))
+
+        await queue.put(0)
+        lost = await anext(queue.take(ttl=2))
+        current = await anext(cluster.hosts["b"].queue("q").take(ttl=60))
+        if has_token:
+            with pytest.raises(quorate.JobLost):
+                await finish(lost)
+        winner = current if has_token else lost
+        for _ in range(2):  # a retry gets the first result
+            assert (await finish(winner)).results == [1, True]
+        assert await kv.get("result") == winner.token
+        with pytest.raises(quorate.UsageError, match="token"):
+            await kv.txn(Then(finish_job("q", lost.id, token="1")))
+
+    scenario()
+
+
+@pytest.mark.parametrize("version", [FINISH_JOB_VERSION, FINISH_TOKEN_VERSION])
+def test_finish_job_is_refused_until_all_members_have_it(version, monkeypatch):
+    upgrade = add_old_member(monkeypatch, lacks=version)
 
     @on_three_hosts
     async def scenario(cluster, _):
         kv = cluster.hosts["a"].kv
         job = await running_job(cluster.hosts["a"].queue("q"))
-        then = Then(put("result", 1), finish_job("q", job.id))
+        token = job.token if version == FINISH_TOKEN_VERSION else None
+        then = Then(put("result", 1), finish_job("q", job.id, token=token))
         with pytest.raises(quorate.UsageError):
             await kv.txn(then)
         assert await kv.get("result") is None

@@ -3,6 +3,7 @@
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from functools import partial
 from typing import Annotated, Any, Literal, NewType
 
@@ -60,7 +61,7 @@ def test_a_type_argument_that_is_not_a_type_warns_at_the_call(either, wrong):
     cluster, name = either
     kv, store = cluster.kv, cluster.store("untyped")
     calls = [kv.watch, kv.follow, cluster.registry.watch, cluster.election("e").watch]
-    calls += [partial(kv.get_many, ["missing"]), partial(kv.update, "missing", str)]
+    calls += [partial(kv.get_many, ["missing"])]
     named = kv.get, store.get, cluster.store("untyped", type=int).get
     named += cluster.store, cluster.queue, cluster.topic, cluster.agents.topic
     calls += [partial(call, "missing") for call in named]
@@ -69,6 +70,8 @@ def test_a_type_argument_that_is_not_a_type_warns_at_the_call(either, wrong):
     for call in calls:
         with pytest.warns(UserWarning, match="type= takes a type"):
             call(type=wrong)
+    with pytest.warns(UserWarning, match="takes a type"), pytest.raises(quorate.WrongType):
+        kv.update("missing", str, type=wrong)
 
 
 def test_a_type_argument_may_be_any_annotation(host):
@@ -267,3 +270,30 @@ def test_a_client_that_found_nobody_leaves_no_thread_and_tries_again(tmp_path):
     with quorate.sync.Host("a", data=tmp_path / "a", admin=address) as host, client:
         host.ready(60)
         assert client.kv.increment("k", timeout=60) == 1
+
+
+class Warehouse(quorate.Agent):
+    async def echo(self, value):
+        return value
+
+    @quorate.durable
+    async def count(self): ...
+
+
+def test_an_agent_of_another_class_is_not_called(either, host):
+    cluster, name = either
+    host.agents.register(Warehouse)
+    cluster.agents.start(Shop, f"taken-{name}")
+    proxy = cluster.agents.get(Warehouse, f"taken-{name}")
+    for call in (partial(proxy.echo, 1), lambda: cluster.runs.start(proxy.count())):
+        with pytest.raises(quorate.WrongType, match=r"Shop.*Warehouse"):
+            call()
+
+
+def test_a_naive_datetime_comes_back_naive(either, host):
+    (cluster, name), noon = either, datetime(2026, 1, 1, 12)
+    host.agents.register(Warehouse)
+    assert cluster.agents.get(Warehouse, f"naive-{name}").echo([noon]) == [noon]
+    for store in (cluster.kv, cluster.store("naive")):
+        store.put("noon", noon)
+        assert store.get("noon") == noon
