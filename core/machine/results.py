@@ -60,6 +60,7 @@ REMINDERS_FULL: Final = failed("reminders_full")
 REQUEST_REUSED: Final = failed("request_reused")
 REQUESTS_FULL: Final = failed("requests_full")
 JOBS_MOVED: Final = failed("jobs_moved")
+JOB_LOST: Final = failed("job_lost")
 UPLOAD_GONE: Final = failed("upload_gone")
 
 _OWNERS_AT: Final = AgentRecord._fields.index("owners")

@@ -52,11 +52,11 @@ from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
 from quorate.core.machine.results import (
+    JOB_LOST,
     JOBS_MOVED,
     MALFORMED,
     NOT_FOUND,
     Result,
-    failed,
     failure_code,
 )
 from quorate.core.machine.store import JOBS, KV
@@ -103,7 +103,7 @@ class JobApplier:
                 return MALFORMED  # as the members of earlier releases answer
             for _, name, id_, token in fenced:
                 if (row := self._table.running.get((name, id_))) is None or row.token != token:
-                    return failed("job_lost")
+                    return JOB_LOST
             if failure_code(result := run(command)):
                 return result
             for at, operation in enumerate(command[3 if result[1] else 4]):
