@@ -18,7 +18,7 @@ from itertools import repeat
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine import ops
+from quorate.core.machine import ops, results
 from quorate.core.machine.commands import (
     FINISH_JOB_VERSION,
     FINISH_TOKEN_VERSION,
@@ -51,14 +51,7 @@ from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_pref
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
-from quorate.core.machine.results import (
-    JOB_LOST,
-    JOBS_MOVED,
-    MALFORMED,
-    NOT_FOUND,
-    Result,
-    failure_code,
-)
+from quorate.core.machine.results import Result, failure_code
 from quorate.core.machine.store import JOBS, KV
 from quorate.core.machine.write_batch import WriteBatch
 
@@ -94,16 +87,16 @@ class JobApplier:
         def guarded(command: list[Any]) -> Result:
             compares = command[2]
             if compares and compares[0][0] in namespaces and old.is_frozen:
-                return JOBS_MOVED
+                return results.JOBS_MOVED
             finishes = [part for part in (*command[3], *command[4]) if part[0] == ops.JOB_FINISH]
             if not finishes:
                 return run(command)
             fenced = [part for part in finishes if len(part) > 3]
             if self._table.version() < (FINISH_TOKEN_VERSION if fenced else FINISH_JOB_VERSION):
-                return MALFORMED  # as the members of earlier releases answer
+                return results.MALFORMED  # as the members of earlier releases answer
             for _, name, id_, token in fenced:
                 if (row := self._table.running.get((name, id_))) is None or row.token != token:
-                    return JOB_LOST
+                    return results.JOB_LOST
             if failure_code(result := run(command)):
                 return result
             for at, operation in enumerate(command[3 if result[1] else 4]):
@@ -352,7 +345,7 @@ class JobApplier:
         revision, queue = table.begin(), table.open(name, now_ms)
         result: Result = [revision, ""]
         if (job := table.find(queue, id_)) is None:
-            result = NOT_FOUND
+            result = results.NOT_FOUND
         elif not request_id or job[0].retried != request_id:
             if job[0].status == "failed":
                 table.write(queue, id_, job, job[0].revived(request_id).at(revision))
