@@ -82,6 +82,8 @@ class Child(NamedTuple):
     key: str = ""
     key_limit_runs: int = 0
     independent: bool = False
+    kind: str = ""
+    """See `ProxyTypeInfo.kind`."""
 
 
 class Children:
@@ -244,8 +246,11 @@ class Children:
             if stored.identity == link.identity and link.awaited:
                 link = link._replace(child=stored.child)
         is_linked = stored and (stored.child, stored.identity) == (link.child, link.identity)
+        until = self._group.clock.monotonic() + CALL_S
         if call.starts is not None and self._machine.agent(link.agent) is None:
-            await call.starts(self._group.clock.monotonic() + CALL_S)
+            await call.starts(until)
+        if not is_linked:
+            await self.activation.host.services.check_class(link.agent, call.kind, until)
         if link.delay_s or call.key:  # this host must know the time, and all earlier starts
             await self._group.read_time_ms(CALL_S)
             await self._group.read_point("linearizable", CALL_S)

@@ -176,7 +176,7 @@ class ChildCall(Invocation):
         asked_id = str(options.get("request_id", ""))
         content = content_of(f"agent {agent!r}", [method, asked_id], body)
         id_ = asked_id and check_id(id_ or asked_id)
-        child = Child(agent, method, body, content, known.starts, asked_id, id_)
+        child = Child(agent, method, body, content, known.starts, asked_id, id_, kind=known.kind)
         return child._replace(detached=self._detached, timeout_s=options.get("timeout"))
 
     def _name(self, scope: StepScope | BodyScope, child: Child, asked_id: str = "") -> str:
