@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.events.event import Event, Version, counted, covers
@@ -42,10 +42,17 @@ class Snapshot(NamedTuple):
 
 def fold_id(
     fold: FoldFunction, initial: bytes, *, name: str | None, version: int, view: str
-) -> str:
-    """Return the 32 hex digits that key a fold's snapshots. `view` names the strands it reads."""
-    own = name or getattr(fold, "__qualname__", type(fold).__qualname__)
-    hashed = blake2b(digest_size=16)
+) -> str | None:
+    """Return the 32 hex digits that key a fold's snapshots. `view` names the strands it reads.
+
+    A fold that captures values and has no `name` gets None, because its code does not identify it.
+    """
+    is_plain = type(fold) is FunctionType and not fold.__closure__
+    if not name and (not is_plain or fold.__defaults__ or fold.__kwdefaults__):
+        return None
+    own = name or f"{fold.__module__}:{fold.__qualname__}"
+    # The salt hides snapshots from releases up to 0.2.0, which cannot read a naive datetime.
+    hashed = blake2b(digest_size=16, salt=b"2")
     for part in (own, str(version), view):
         hashed.update(part.encode() + b"\0")
     hashed.update(initial + b"\0")

@@ -176,7 +176,7 @@ class ChildCall(Invocation):
         asked_id = str(options.get("request_id", ""))
         content = content_of(f"agent {agent!r}", [method, asked_id], body)
         id_ = asked_id and check_id(id_ or asked_id)
-        child = Child(agent, method, body, content, known.starts, asked_id, id_)
+        child = Child(agent, method, body, content, known.starts, asked_id, id_, kind=known.kind)
         return child._replace(detached=self._detached, timeout_s=options.get("timeout"))
 
     def _name(self, scope: StepScope | BodyScope, child: Child, asked_id: str = "") -> str:
@@ -222,7 +222,8 @@ class ChildCall(Invocation):
     async def _ask_in_step(self, scope: BodyScope, args: Args) -> Any:
         """Record an ask under the name of a child call, since only some hosts may know which."""
         to, child = self._to, self._child(args)
-        name, known = scope.name(to[2], child.content), (to[3] or {}).get(KNOWN, _UNKNOWN)
+        known = cast(ProxyTypeInfo, (to[3] or {}).get(KNOWN, _UNKNOWN))
+        name = scope.name(to[2], child.content)
 
         async def ask(step: StepScope) -> Any:
             await step.link_ask(name, child.content)
