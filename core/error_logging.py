@@ -238,7 +238,8 @@ class FailureLog:
 
     def write(self, kind: str, text: str, cause: Cause, level: int = logging.ERROR) -> None:
         """Log a failure without counting it. A flood hides no other kind or class of error."""
-        key = kind, type(cause).__name__
+        class_name = cause.type if isinstance(cause, AgentError) else type(cause).__name__
+        key, text = (kind, class_name), f"{text}: {cause if isinstance(cause, str) else class_name}"
         if key not in self._throttles:
             self._throttles[key] = LogThrottle(_emit, _summary, self._scheduler.call_later)
         if log.isEnabledFor(level):
@@ -254,10 +255,7 @@ def _emit(line: _Line) -> None:
     level, text, cause = line
     if isinstance(cause, AgentError) and cause.__cause__ is None:
         text += f"\n{cause.traceback}"  # a decoded error has its first frames only as text
-    if isinstance(cause, str):
-        log.log(level, f"{text}: {cause}")
-    else:
-        log.log(level, text, exc_info=cause)
+    log.log(level, text, exc_info=None if isinstance(cause, str) else cause)
 
 
 def _summary(count: int, last: _Line) -> _Line:

@@ -156,7 +156,7 @@ def _show_runs(body: Any, args: Namespace) -> str:
     rows = [{name: run.get(name) for name in columns} for run in body["runs"]]
     for row, run in zip(rows, body["runs"], strict=True):
         row["age"] = None if row["age"] is None else str(timedelta(seconds=row["age"]))
-        row["error"] = next(filter(None, map(run.get, reasons)), None)
+        row["error"] = next((run[name] for name in reasons if run.get(name)), None)
     return _show_page(body | {"runs": rows}, "runs", args.order)
 
 
@@ -306,9 +306,9 @@ async def get(call: Call, request: OneRun) -> dict[str, Any]:
     The result is in `answer` once the status is `done`. `not_undone` lists the steps that were not
     undone, and `suspended` says why the current code cannot replay the run.
     """
-    from quorate.hosts.agents.runs.description import ask_positions
+    from quorate.hosts.agents.runs.run import refresh_positions
 
-    await ask_positions(call.host.runtime.group, [run := await find(call, request)])
+    await refresh_positions(call.host.runtime.group, [run := await find(call, request)])
     return await described(run)
 
 

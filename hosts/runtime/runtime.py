@@ -592,7 +592,6 @@ class Runtime(Hooks):
         If `failure` is given, calls raise it. Safe to call twice.
         """
         self._quiet = True
-        self.group.failures.flush()
         self.reporter.on_end(failure)
         self._tasks.cancel()
         self.stall_monitor.stop()
@@ -629,6 +628,7 @@ class Runtime(Hooks):
         self._stop_work(None)
         for part in (self.agents, self._queue_maintenance, self.topics):
             await part.wait_stopped()
+        self.group.failures.flush()
         await self.caches.stop(give_up=flush)
         await self.guards.stop(give_up=flush)
         await self.leases.stop()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections import deque
 from functools import partial
 
@@ -62,6 +63,9 @@ def draw_options(seed: int, *, hosts: int | None = None) -> Options:
         learners=learners,
         configuration=f"hosts={hosts}; learners={learners}; round trip {round_trip_s:g} s",
     )
+
+
+INTENDED_FAILURE = re.compile(r"\(failing of agent '[^']+'\) failed: ValueError$")
 
 
 class RoutineSubject(Subject):
@@ -126,8 +130,9 @@ class RoutineSubject(Subject):
         self._procedures.append((operation, operator.perform(operation, rng)))
 
     def look(self) -> None:
-        if self.world.warnings:
-            self.world.find(f"a host logged a warning: {self.world.warnings[0]}")
+        while self.world.warnings:
+            if not INTENDED_FAILURE.search(warning := self.world.warnings.pop(0)):
+                self.world.find(f"a host logged a warning: {warning}")
         if self._has_agents and self._procedures and next(self._procedures[0][1], True):
             self._procedures.popleft()
             self._operations += 1

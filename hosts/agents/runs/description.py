@@ -27,7 +27,6 @@ from quorate.hosts.agents.runs.index import SLICE_RUNS
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.core.machine.machine import Machine
-    from quorate.hosts.agents.runs.run import Run
 
 POSITIONS: Final = "runs.positions"
 ASK_MAX_S: Final = 1.0
@@ -64,14 +63,14 @@ def stored_position(machine: Machine, id_: str, agent: str) -> Position:
     return Position()
 
 
-async def ask_positions(group: Group, runs: Sequence[Run[Any]]) -> None:
-    """Give each handle of an open run the position that the run's host reports."""
+async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Position]:
+    """Return the positions of those runs that a reachable host has in memory."""
     ids_by_host, reported = dict[str, list[str]](), dict[str, list[Any]]()
-    for number, handle in enumerate(runs, 1):
-        record = group.machine.kv_get(handle.id, rows.RUNS)
+    for number, id_ in enumerate(run_ids, 1):
+        record = group.machine.kv_get(id_, rows.RUNS)
         run = record and rows.read_run(record.value)
         if run and run.status not in rows.OVER and (agent := group.machine.agent(run.agent)):
-            ids_by_host.setdefault(agent.host, []).append(handle.id)
+            ids_by_host.setdefault(agent.host, []).append(id_)
         if number % SLICE_RUNS == 0:
             await asyncio.sleep(0)
 
@@ -82,10 +81,7 @@ async def ask_positions(group: Group, runs: Sequence[Run[Any]]) -> None:
                 reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))
 
     await asyncio.gather(*(ask(host, ids) for host, ids in ids_by_host.items() if host))
-    until = group.clock.monotonic() + REPORT_VALID_S
-    for handle in runs:
-        fields = reported.get(handle.id, [])[: len(Position._fields)]
-        handle._reported = (Position(*fields), until) if fields else None  # pyright: ignore[reportPrivateUsage]
+    return {id_: Position(*fields[: len(Position._fields)]) for id_, fields in reported.items()}
 
 
 def describe(

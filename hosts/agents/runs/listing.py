@@ -14,7 +14,6 @@ from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.core.pagination import Page, PageBudget
 from quorate.core.value_checks import check_text
 from quorate.hosts.agents.runs.child_links import described_children
-from quorate.hosts.agents.runs.description import ask_positions
 from quorate.hosts.agents.runs.index import (
     END_MS,
     SLICE_RUNS,
@@ -27,7 +26,7 @@ from quorate.hosts.agents.runs.index import (
     position_of,
 )
 from quorate.hosts.agents.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of
-from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.agents.runs.run import Run, refresh_positions
 from quorate.hosts.agents.runs.sliced_pages import Slices, read_in_slices
 
 if TYPE_CHECKING:
@@ -127,7 +126,7 @@ class Listing:
     async def read(self, cursor: str) -> Page[Run[Any]]:
         """Read the page after `cursor`, and ask the hosts where its open runs stand."""
         page = await read_in_slices(self.page(cursor))
-        await ask_positions(self._group, page)
+        await refresh_positions(self._group, page)
         return page
 
     def page(self, cursor: str) -> Slices[Run[Any]]:

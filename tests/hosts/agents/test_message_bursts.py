@@ -81,7 +81,7 @@ async def test_a_capacity_that_the_class_sets_holds_and_the_loss_is_reported(cap
         for number in range(1030):
             recorder.tell.add(number)
         await sleep(11)
-        assert caplog.text.count("6 tells were lost") == 1
+        assert caplog.text.count("was lost or failed") == 6
         assert "host b, 6 tells were lost" in (await cluster.hosts["a"].health()).text
 
 
@@ -221,7 +221,7 @@ async def test_tells_that_a_stop_discards_are_logged(caplog):
             recorder.tell.add(number, 1000)
         await sleep(1)
         await cluster.stop_host("a")
-    assert "4 tells were lost" in caplog.text
+    assert caplog.text.count("was lost or failed") == 4
 
 
 async def test_tells_wait_for_an_agent_that_their_proxy_starts():

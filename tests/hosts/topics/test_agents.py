@@ -75,7 +75,7 @@ async def test_the_named_agent_is_started_also_when_it_has_just_stopped(cluster,
     await publish(b.topic("orders"), [Order(0), Order(3)], "paid.bob")
     await pause(4)
     assert [await c.agents.get(f"cart:{who}").notes() for who in ("ann", "bob")] == [[1, 2], [3]]
-    assert "was dead-lettered" in a.stores.problems[-1] and not rows.under(a.machine, rows.WANTED)
+    assert a.statistics()["failed"]["messages_total"] and not rows.under(a.machine, rows.WANTED)
 
 
 @scenario(Screen)

@@ -168,7 +168,7 @@ async def test_a_failing_down_notice_becomes_a_dead_letter_and_blocks_no_other(
     await harness.pass_time(200)
     assert [name for _, name, _ in heard].count("x1") == 1
     (problem,) = harness.a.problems
-    assert "not him" in problem and "failed 8 times" in problem
+    assert "not him" in problem and "was dead-lettered" in problem
     assert not harness.a.group.machine.downs_for("w")
 
 

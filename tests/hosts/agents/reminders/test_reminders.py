@@ -234,7 +234,9 @@ async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(harness: FakeC
     await harness.pass_time(120)
     assert len(fired) == RETRY.tries
     (problem,) = harness.a.problems
-    assert "'x': on_reminder for 'bill' failed 8 times" in problem and "does not work" in problem
+    assert (
+        "reminder 'bill' of agent 'x' was dead-lettered" in problem and "does not work" in problem
+    )
     await harness.pass_time(1300)
     assert len(fired) == RETRY.tries and len(harness.a.problems) == 1
     assert not harness.a.group.machine.reminders("x")

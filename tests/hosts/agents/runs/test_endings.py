@@ -308,7 +308,7 @@ async def test_a_failure_counts_as_handled_while_its_fallback_is_under_way(stage
     assert EFFECTS == ["card failed"]
 
 
-async def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named(stage, /):
+async def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_undone(stage, /):
     async def book():
         await do("book")
         return object()
@@ -317,7 +317,8 @@ async def test_a_step_whose_result_cannot_be_recorded_is_done_once_and_named(sta
         await quorate.step("book", book, retry=3, undo=take_back)
 
     await stage.start(body, wait_s=10)
-    assert (stage.run.status, stage.run.not_undone(), EFFECTS) == ("failed", ["book"], ["book"])
+    assert (stage.run.status, stage.run.not_undone(), len(EFFECTS)) == ("failed", [], 2)
+    assert EFFECTS[0] == "book" and "<object" in EFFECTS[1]
 
 
 def test_an_undo_that_hangs_does_not_block_the_others(monkeypatch):
