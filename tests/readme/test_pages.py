@@ -38,6 +38,7 @@ RUNNING = [
 TESTING = [page for page in PAGES if any(one.is_test for one in blocks(page, "python"))]
 COMMANDS = [(page, one) for page in PAGES for one in commands(page) if not Terminal.runs(one)]
 """The commands that are only parsed. `test_commands.py` runs the others."""
+INTENDED_FAILURES = {"guide-child-runs": 2, "guide-queues": 1, "guide-runs": 1, "guide-topics": 1}
 
 
 @pytest.mark.parametrize("page", RUNNING, ids=page_id)
@@ -54,7 +55,10 @@ def test_the_python_of_a_page_runs_as_written(
     run_page.main(page)
     shown = capsys.readouterr()
     assert shown.out or page.parent.name == "reference", "an example should show something"
-    assert "Traceback" not in shown.err + caplog.text
+    failures = [record for record in caplog.records if record.name == "quorate.failures"]
+    assert len(failures) == INTENDED_FAILURES.get(page_id(page), 0)
+    others = (caplog.handler.format(record) for record in caplog.records if record not in failures)
+    assert "Traceback" not in shown.err + "".join(others)
 
 
 @pytest.mark.parametrize("page", [p for p in RUNNING if p.parent.name != "reference"], ids=page_id)
