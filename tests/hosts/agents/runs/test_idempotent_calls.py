@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import quorate
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.runs import retention
@@ -242,3 +243,20 @@ async def test_a_put_that_is_not_repeated_is_found(monkeypatch):
     monkeypatch.setattr(target, lambda call, **_: call())
     with pytest.raises(quorate.OutcomeUnknown):
         await outage_delays_the_call(monkeypatch, "put")
+
+
+async def test_a_host_that_missed_the_end_of_a_run_does_not_undo_its_retry(monkeypatch):
+    async def lose_the_answer(self, name, epoch, writes, *marks, **options):
+        answer = await commit(self, name, epoch, writes, *marks, **options)
+        if writes and writes[0][0] == retention.RUNS and not retried.is_set():
+            await retried.wait()
+            raise quorate.OutcomeUnknown("injected")
+        return answer
+
+    commit, retried, FAILING["x"] = Bindings.commit, asyncio.Event(), 1
+    monkeypatch.setattr(Bindings, "commit", lose_the_answer)
+    async with family(lambda *_: quorate.step("x", note, "x")) as (_, _, run):
+        assert await ended(run) == "failed"
+        await run.retry()
+        retried.set()
+        assert await run == "x"
