@@ -71,7 +71,7 @@ def _options(args: argparse.Namespace) -> Options:
             f"unknown injected bug {args.plant!r}: choose from {sorted(PROGRAM_MUTANTS)}"
         )
     without = {name for name in args.without.split(",") if name}
-    known = ("concurrency", *FEATURES, *CLUSTER_FEATURES)
+    known = ("concurrency", "calls", *FEATURES, *CLUSTER_FEATURES)
     if unknown := sorted(without.difference(known)):
         raise UsageError(f"unknown feature {unknown[0]!r}: choose from {', '.join(known)}")
     if "concurrency" in without:

@@ -28,6 +28,7 @@ PROMISES = {
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "keys": "an idempotency key is stable across attempts, and new after an undo",
     "children": "a child starts once, and is cancelled and retried with its parent unless detached",
+    "calls": "an `exactly_once` call, `run.send` or `host.runs.start` takes effect once",
     "cancel": "a cancelled run ends as cancelled",
     "cleanup": "a cancelled run can do steps in `finally`",
     "timers": "a wait ends neither early nor much too late",
@@ -67,6 +68,7 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("undo", _undo_order(history)),
         ("keys", _keys(history)),
         ("children", _children(history)),
+        ("calls", _calls(history)),
         ("cancel", _cancellation(history, faults)),
         ("timers", _timers(history, faults)),
         ("outcome", _outcomes(history)),
@@ -180,8 +182,9 @@ def _outcomes(history: History) -> Iterator[str]:
         answers = [one.answer for one in executions if one.outcome == "returned"]
         if ending.status == "done" and ending.answer not in answers:
             yield f"the run answered {ending.answer}, but its body returned {answers}"
-        if ending.status == "failed" and not any(one.outcome == "raised" for one in executions):
-            yield f"the run failed, but its body did not raise: {ending.error}"
+        is_own = any(one.error and f"{one.error}:" in ending.error for one in executions)
+        if ending.status == "failed" and not is_own:
+            yield f"the run failed, but not through its own code: {ending.error}"
         asked = history.undo_repaired or (history.cancel_tick is not None and not ending.era)
         if ending.status == "cancelled" and not asked:
             yield "the run ended as cancelled, but nobody cancelled it"
@@ -330,6 +333,12 @@ def _keys(history: History) -> Iterator[str]:
                 yield f"different calls for {one.token} and {later.token} had the key {one.key!r}"
             elif one.token in undone and one.token != later.token:
                 yield f"{one.token} was undone, but {later.token} reused the key {one.key!r}"
+
+
+def _calls(history: History) -> Iterator[str]:
+    for entry, times in Counter(history.effects).items():
+        if times > 1:
+            yield f"the call {entry!r} took effect {times} times"
 
 
 def _children(history: History) -> Iterator[str]:

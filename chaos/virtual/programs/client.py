@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.programs.calls import Ledger
 from quorate.chaos.virtual.programs.history import LATE, Ending, History, Wait
 from quorate.chaos.virtual.programs.interpreter import DRAIN_S, END, Runner
 from quorate.chaos.virtual.programs.syntax import ALWAYS, Sender
@@ -52,11 +53,11 @@ class Client:
             await asyncio.gather(*helpers)
             if ending.status not in ENDED:
                 history.violated("unchanged", f"the run is {ending.status}: {ending.error}")
-                return
+                return None
             ending = await self._repair_undo(ending)
             await self._inspect(ending)
             if ending.status == "done" or history.era == self._program.retries:
-                return
+                return await self._read_effects()
             history.era += 1
             history.note("client: retry()")
             self.doing = "calling retry()"
@@ -101,6 +102,9 @@ class Client:
 
         async def start(host: Host) -> None:
             runner = await host.agents.start(Runner, history.agent, on_conflict="use_existing")
+            if any(step.body_call == "run.send" for step in history.steps.values()):
+                inbox = host.agents.get(Ledger, history.ledger).inbox()
+                await host.runs.start(inbox, request_id=history.ledger)
             call = runner.body(program.seed, 0)
             wait.begun_at.append(history.now)
             await host.runs.start(call, request_id=self._id, delay=program.delay_s)
@@ -228,7 +232,7 @@ class Client:
         history = self._history
 
         async def read(host: Host) -> None:
-            ending.written = await host.agents.get(Runner, history.agent).written(seed)
+            ending.written = await host.agents.get(Runner, history.agent).entries(f"written/{seed}")
             await host.kv.get(self._id)
             ending.children = {id_: host.runs.get(id_).status for id_ in history.children}
             steps = host.runs.get(self._id).watch()
@@ -248,6 +252,19 @@ class Client:
             if one.activation is not None and one.activation.alive and not one.loop.is_closed()
         ]
         history.endings.append(ending)
+
+    async def _read_effects(self) -> None:
+        """Wait until every call has taken effect. A lost call thus violates `ends`."""
+        history = self._history
+
+        async def read(host: Host) -> list[str]:
+            jobs = [job.value async for job in host.queue(history.ledger).list()]
+            return jobs + await host.agents.get(Ledger, history.ledger).entries()
+
+        while missing := history.calls.difference(history.effects):
+            self.doing = f"waiting for the effects of the calls {sorted(missing)}"
+            await asyncio.sleep(CHECK_S)  # a duplicate may still be on its way
+            history.effects = await self._call(read)
 
 
 def _knows_the_end(host: Host | None, run_id: str) -> bool:

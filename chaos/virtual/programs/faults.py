@@ -21,6 +21,8 @@ MOVE_S = 1.0
 MOVE_TIMEOUT_S = 5.0
 IN_FLIGHT_S = 0.004
 FAULTS_PER_RUN_MAX = 4
+STALLS_S = (3.0, 6.0, 10.0)
+"""On both sides of the default timeout of a call, which is 5 s."""
 
 
 @dataclass(slots=True)
@@ -49,6 +51,9 @@ class Injector:
         self._lease_s = lease_s
         self._start = start
         self._rng = random.Random(f"faults {world.seed}")
+        self._stall_rng = random.Random(f"stalls {world.seed}")
+        # A stall excuses late timers, so some clusters have none.
+        self._stall_share = share * self._stall_rng.choice((0, 0.5, 1, 1))
         self._triggered: Counter[str] = Counter()
         self._busy_until = 0.0
         self.faults: list[Fault] = []
@@ -64,6 +69,19 @@ class Injector:
         when = "after" if done else "during" if delay_s else "before"
         cause = f"{when} the commit of {what}"
         self._world.queue.after(delay_s, lambda: self._inject(history, machine, cause))
+
+    def on_call(self) -> None:
+        """Perhaps stall one host or all hosts while a call is in flight, even during a fault."""
+        world, rng = self._world, self._stall_rng
+        if rng.random() >= self._stall_share:
+            return
+        names = rng.choice((list(world.machines), rng.sample(list(world.machines), 1)))
+        delay_s, seconds = rng.uniform(0, IN_FLIGHT_S), rng.choice(STALLS_S)
+        for name in names:
+            world.queue.after(delay_s, world.machines[name].pause)
+            world.queue.after(seconds, world.machines[name].resume)
+        self.counts["stall"] += 1
+        self.faults.append(Fault(world.now, world.now + seconds + RECOVERY_S, f"stall of {names}"))
 
     def _inject(self, history: History, machine: Machine, cause: str) -> None:
         world, now = self._world, self._world.now

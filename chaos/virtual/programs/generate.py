@@ -77,10 +77,12 @@ LONG_S = (6.0, 6.0, 8.0)
 """Long enough for a run to leave memory, under the simulation's `IN_MEMORY_S`."""
 NESTING_MAX_DEPTH = 3
 UNDO_KINDS: tuple[UndoKind, ...] = ("function", "function", "closure", "method")
+STEP_CALLS = ("put", "tell", "ask", "proxy.ask", "runs.start")
+BODY_CALLS = (*STEP_CALLS, "run.send")
 
 
 def generate(seed: int, without: Collection[str] = ()) -> Program:
-    """Return the program of a seed. It uses none of the `FEATURES` named in `without`."""
+    """Return the program of a seed. `without` names `FEATURES` to omit, or `calls`."""
     return _Generator(seed, without).program()
 
 
@@ -93,6 +95,9 @@ class _Generator:
         self._kinds: list[ParallelKind] = [
             rng.choice(kinds) for name, kinds in PARALLEL.items() if name in self._features
         ]
+        # With a separate generator, the calls do not change the rest of a seed's program.
+        self._call_rng = random.Random(f"calls {seed}")
+        self._call_share = 0 if "calls" in without else self._call_rng.choice((0, 0, 0, 0.4))
         self._numbers = count(1)
         self._room = rng.choice((4, 8, 12, 20))
         """Statements that may still be added before nesting stops."""
@@ -204,7 +209,12 @@ class _Generator:
             return Sleep(self._label("z"), self._seconds(), durable=True)
         if self._uses("asyncio-sleep", 0.18):
             return Sleep(self._label("z"), self._seconds(), durable=False)
-        return self._step()
+        step = self._step()
+        call = "" if step.own else self._call(STEP_CALLS)
+        return replace(step, call=call, body_call=self._call(BODY_CALLS))
+
+    def _call(self, kinds: tuple[str, ...]) -> str:
+        return self._call_rng.choice(kinds) if self._call_rng.random() < self._call_share else ""
 
     def _step(self) -> Step:
         rng, own = self._rng, self._uses("own-steps", 0.3)

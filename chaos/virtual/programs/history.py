@@ -45,6 +45,8 @@ class Execution:
     outcome: str = ""
     """`returned`, `raised` or `continued`. Empty if the execution was interrupted."""
     answer: int | None = None
+    error: str = ""
+    """The class name of the error that it raised."""
     ended_at: float = 0.0
     saw_cancel: bool = False
 
@@ -128,6 +130,8 @@ class History:
         self.world = world
         self.agent = agent
         self.run_id = f"run-{program.seed}"
+        self.ledger = f"ledger-{program.seed}"
+        """The name of the agent, the queue and the run that receive the program's calls."""
         self.steps = {node.label: node for node in walk(program.body) if isinstance(node, Step)}
         self.log: list[tuple[float, str]] = []
         self.era = 0
@@ -146,6 +150,10 @@ class History:
         """When `cancel()` returned, if the run was still open then."""
         self.children: dict[str, Step] = {}
         """The child runs that have begun, by ID."""
+        self.calls: set[str] = set()
+        """The entries of the calls that must take effect."""
+        self.effects: list[str] = []
+        """The entries that have reached the ledger or the queue."""
         self.undo_repaired = False
         self.warnings = 0
         """How often the log has reported changed arguments."""
@@ -153,6 +161,7 @@ class History:
         self.violations: list[Violation] = []
         """Those that are evident when they happen. The checker finds the others."""
         self.on_event: Callable[[], object] = lambda: None
+        self.on_call: Callable[[], object] = lambda: None
 
     @property
     def now(self) -> float:

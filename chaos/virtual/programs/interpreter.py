@@ -9,7 +9,8 @@ from typing import Any, ClassVar
 
 import quorate
 from quorate.chaos.virtual.programs import step_functions
-from quorate.chaos.virtual.programs.history import HISTORIES, LATE, History, Result
+from quorate.chaos.virtual.programs.calls import Ledger, make_call
+from quorate.chaos.virtual.programs.history import HISTORIES, LATE, History
 from quorate.chaos.virtual.programs.recorder import Recorder, Task, describe
 from quorate.chaos.virtual.programs.step_functions import PlannedError
 from quorate.chaos.virtual.programs.syntax import (
@@ -38,11 +39,10 @@ DAY_S = 86_400
 SOCKET_S = (0.0, 0.002, 0.02, 0.15)
 
 
-class Runner(quorate.Agent):
+class Runner(Ledger):
     """The agent whose durable method executes generated programs."""
 
     kind: ClassVar[str] = "program-runner"
-    crashes_max = 1000  # its hosts are killed on purpose
     restart_window_s: ClassVar[float] = 0.001  # injected restarts cause no backoff
 
     @quorate.durable
@@ -57,32 +57,16 @@ class Runner(quorate.Agent):
         assert run is not None
         step = history.children[run.id] = history.steps[label]
         retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
-        return await quorate.step(
-            label,
-            step_functions.work,
-            seed,
-            round_,
-            label,
-            0.0,
-            retry=retry,
-            timeout=step.timeout_s,
-        )
+        work, arguments = step_functions.work, (seed, round_, label, 0.0)
+        return await quorate.step(label, work, *arguments, retry=retry, timeout=step.timeout_s)
 
     async def write(self, seed: int, round_: int, label: str, noise: float) -> str:
         """Do a step as a turn."""
-        return await step_functions.work(seed, round_, label, noise, self._append)
+        return await step_functions.work(seed, round_, label, noise, self.add)
 
     async def unwrite(self, token: str) -> None:
         """Undo a step as a turn."""
-        await step_functions.undo(token, self._append)
-
-    async def written(self, seed: int) -> list[str]:
-        """Return what the turns of a program have committed."""
-        return await self.state.get(f"written/{seed}", default=[])
-
-    async def _append(self, seed: int, entry: str) -> None:
-        entries = [*await self.written(seed), entry]
-        await self.state.put(f"written/{seed}", entries, consistency="strong")
+        await step_functions.undo(token, self.add)
 
 
 class Interpreter(Recorder):
@@ -103,6 +87,7 @@ class Interpreter(Recorder):
                 await self._drain(main)
         except (Exception, asyncio.CancelledError) as error:
             self._on_error(error)
+            execution.error = type(error).__name__
             self._end(main, "raised", describe(error))
             raise
         execution.answer = main.checksum
@@ -120,10 +105,14 @@ class Interpreter(Recorder):
 
     async def _node(self, task: Task, node: Node) -> None:
         match node:
-            case Step() if node.child:
-                await self._child(task, node)
             case Step():
-                await self._step(task, node)
+                await (self._child if node.child else self._step)(task, node)
+                if node.body_call:
+                    entry = f"{node.label}-call{self._execution.round}"
+                    with self._waiting(task, entry, float("inf")):
+                        await make_call(self._history, node.body_call, entry)
+                    self._history.calls.add(entry)
+                    self._observe(task, f"{entry} returned")
             case Sleep(label, seconds, durable):
                 with self._waiting(task, label, seconds, durable=durable) as wait:
                     await (quorate.sleep(seconds) if durable else asyncio.sleep(seconds))
@@ -162,21 +151,17 @@ class Interpreter(Recorder):
         undos = {"function": step_functions.undo, "closure": closure, "method": self._agent.unwrite}
         retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
         with self._waiting(task, step.label, step.tries * (step.seconds + step.pause_s)):
-            try:
-                token = await quorate.step(
-                    step.label,
-                    self._agent.write if step.own else step_functions.work,
-                    self._history.program.seed,
-                    self._execution.round,
-                    step.label,
-                    float(self._execution.number * step.random_argument),
-                    retry=retry if step.tries > 1 else None,
-                    timeout=step.timeout_s,
-                    undo=undos.get(step.undo),
-                )
-            except (PlannedError, TimeoutError) as error:
-                self._failures[error] = self._result(step, None)
-                raise
+            token = await quorate.step(
+                step.label,
+                self._agent.write if step.own else step_functions.work,
+                self._history.program.seed,
+                self._execution.round,
+                step.label,
+                float(self._execution.number * step.random_argument),
+                retry=retry if step.tries > 1 else None,
+                timeout=step.timeout_s,
+                undo=undos.get(step.undo),
+            )
         self._result(step, token)
         self._observe(task, f"{step.label} = {token}")
 
@@ -185,20 +170,10 @@ class Interpreter(Recorder):
         call = proxy.child(self._history.program.seed, self._execution.round, step.label)
         runs, token = self._agent.agents.runs, None
         with self._waiting(task, step.label, float("inf")):
-            try:
-                run = call if step.child == "await" else await runs.start(call)
-                if step.child != "detach":
-                    self._result(step, token := await run)
-            except (PlannedError, TimeoutError) as error:
-                self._failures[error] = self._result(step, None)
-                raise
+            run = call if step.child == "await" else await runs.start(call)
+            if step.child != "detach":
+                self._result(step, token := await run)
         self._observe(task, f"{step.label} = {token}")
-
-    def _result(self, step: Step, token: str | None) -> Result:
-        result = Result(*self._site(step.label), token, len(self._history.log))
-        if not self._execution.closed:
-            self._history.results.append(result)
-        return result
 
     def _ask_for(self, name: str, label: str) -> None:
         if not self._execution.closed:

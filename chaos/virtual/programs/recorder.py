@@ -14,6 +14,7 @@ from typing import cast
 
 from quorate.chaos.virtual.programs.history import History, Result, Wait
 from quorate.chaos.virtual.programs.step_functions import PlannedError
+from quorate.chaos.virtual.programs.syntax import Step
 from quorate.core.errors import Fenced, StepsChanged, Stopped
 
 
@@ -70,6 +71,20 @@ class Recorder:
         era = self._execution.era
         return any(one.era == era and one.outcome == "raised" for one in self._history.executions)
 
+    def _is_planned(self, error: BaseException) -> bool:
+        """Whether the program's own code explains an error. A timeout needs a step's `timeout=`."""
+        if isinstance(error, TimeoutError) and error in self._failures:
+            return self._history.steps[self._failures[error].label].timeout_s is not None
+        return isinstance(error, PlannedError | asyncio.CancelledError)
+
+    def _result(self, step: Step, token: str | None) -> Result:
+        result = Result(*self._site(step.label), token, len(self._history.log))
+        if not self._execution.closed:
+            self._history.results.append(result)
+            if step.call and token:
+                self._history.calls.add(self._history.attempt_of(token).key)
+        return result
+
     def _site(self, label: str) -> tuple[int, int, str]:
         return self._execution.era, self._execution.round, label
 
@@ -91,10 +106,12 @@ class Recorder:
             execution.closed = True  # the host has lost the agent
             raise
         except (Exception, asyncio.CancelledError) as error:
+            if label in history.steps and isinstance(error, PlannedError | TimeoutError):
+                self._failures[error] = self._result(history.steps[label], None)
             if is_io and self._repeats_a_failure():
                 execution.closed = True  # it was replayed only to find the undo functions
             self._observe(task, f"{self._patch_of.get(label, label)} raised {describe(error)}")
-            if not execution.closed and not all(map(_is_planned, _leaves(error))):
+            if not execution.closed and not all(map(self._is_planned, _leaves(error))):
                 promise = "unchanged" if isinstance(error, StepsChanged) else "outcome"
                 history.violated(promise, f"{label} raised {error!r:.300}")
             raise
@@ -109,10 +126,6 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
             yield from _leaves(inner)
     else:
         yield error
-
-
-def _is_planned(error: BaseException) -> bool:
-    return isinstance(error, PlannedError | TimeoutError | asyncio.CancelledError)
 
 
 def describe(error: BaseException) -> str:

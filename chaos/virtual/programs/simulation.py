@@ -9,7 +9,7 @@ import asyncio
 import random
 import re
 from collections import Counter
-from collections.abc import Awaitable, Coroutine, Sequence
+from collections.abc import Coroutine
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -19,6 +19,7 @@ from quorate.chaos.patches import Change, changed
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.programs.calls import Ledger
 from quorate.chaos.virtual.programs.checker import check
 from quorate.chaos.virtual.programs.client import Client
 from quorate.chaos.virtual.programs.faults import Injector
@@ -30,14 +31,15 @@ from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.agents.runs import execution, local_runs
+from quorate.hosts.agents.runs import execution, local_runs, retention
 
 BATCH = 50
 """The number of programs that share a cluster."""
-CLUSTER_FEATURES = ("faults", "passivation", "task-factories")
+CLUSTER_FEATURES = ("faults", "passivation", "task-factories", "retention", "stalls")
 HOSTS = (1, 3, 1, 5, 1, 1, 3, 1, 1, 1)
 """Cluster sizes of successive batches. A program costs about as many times more as it has hosts."""
 STARTS_WITHIN_S = 5.0
+RETENTION_S = 0.1
 STUCK_S = 150.0
 """A run has stopped for good if nothing has happened to any open run for this long."""
 BATCH_MAX_S = 900.0
@@ -130,6 +132,8 @@ class _Simulation:
         for seed in range(batch * BATCH, (batch + 1) * BATCH):
             agent = f"runner:{seed - 1 if seed % 5 == 4 else seed}"  # some runs share an agent
             self._histories[seed] = History(generate(seed, options.without), world, agent)
+            if "stalls" not in options.without:
+                self._histories[seed].on_call = self._injector.on_call
 
     def run(self) -> list[Verdict]:
         world = self._world
@@ -159,6 +163,7 @@ class _Simulation:
         host = machine.host
         assert host is not None
         machine.loop.call_soon(lambda: host.agents.register(Runner))
+        machine.loop.call_soon(lambda: host.agents.register(Ledger))
 
     def _run_clients(self, loop: IncarnationLoop) -> None:
         queue = self._world.queue
@@ -194,33 +199,30 @@ class _Simulation:
                 history.leave()
             leave(run, *args, **kwargs)
 
-        def on_commit(
-            bindings: Bindings,
-            name: str,
-            epoch: int,
-            writes: Sequence[Any] = (),
-            *args: Any,
-            **kwargs: Any,
-        ) -> Awaitable[Any]:
-            keys = [write[1] for write in writes if write[1].startswith("run-")]
-            return self._commit(
-                keys, lambda: commit(bindings, name, epoch, writes, *args, **kwargs)
-            )
+        async def on_commit(
+            bindings: Bindings, name: str, epoch: int, writes: Any = (), *args: Any, **kwargs: Any
+        ) -> Any:
+            key = next((write[1] for write in writes if write[1].startswith("run-")), "")
+            if (history := self._history_in(key)) is not None:
+                self._injector.on_commit(history, key, done=False)
+            committed = await commit(bindings, name, epoch, writes, *args, **kwargs)
+            if history is not None:
+                self._injector.on_commit(history, key, done=True)
+            return committed
 
+        def index_key(ended_ms: int, id_: str, key: Any = retention._ended_key) -> str:
+            # A program's own run must not expire, because its client inspects and retries it.
+            is_exempt = ended_ms and RUN_ID.fullmatch(id_)
+            return key(ended_ms + int(BATCH_MAX_S * 1000) if is_exempt else ended_ms, id_)
+
+        kept_s = retention.KEPT_S if "retention" in self._options.without else RETENTION_S
         return [
+            (retention, "KEPT_S", kept_s),
+            (retention, "_ended_key", index_key),
             (Bindings, "commit", on_commit),
             (execution.RunExecution, "leave", on_leave),
             (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
-
-    async def _commit(self, keys: list[str], commit: Any) -> Any:
-        history = self._history_in(keys[0]) if keys else None
-        if history is None:
-            return await commit()
-        self._injector.on_commit(history, keys[0], done=False)
-        committed = await commit()
-        self._injector.on_commit(history, keys[0], done=True)
-        return committed
 
     # --- verdicts ---------------------------------------------------------------------------------
 
@@ -252,6 +254,7 @@ class _Simulation:
                 "steps": sum(not one.undoes for one in history.attempts),
                 "undos": sum(one.undoes for one in history.attempts),
                 "messages": history.sent.total(),
+                "calls": len(history.effects),
                 "retries": history.era,
                 "continuations": max((round_ for _, round_ in rounds), default=0),
             }

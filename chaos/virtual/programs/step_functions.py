@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from quorate.chaos.virtual.programs.calls import make_call
 from quorate.chaos.virtual.programs.history import HISTORIES, Attempt, History
 from quorate.hosts.model.durable import request_id
 
 UNDO_S = 0.02
-Write = Callable[[int, str], Awaitable[None]]
-"""Appends an entry to the agent's state for the program with this seed."""
+Write = Callable[[str, str], Awaitable[None]]
+"""Appends an entry to the list with this key in the agent's state."""
 
 
 class PlannedError(Exception):
@@ -23,7 +24,9 @@ async def work(seed: int, round_: int, label: str, _: float, write: Write | None
     step = history.steps[label]
     attempt = history.begin_attempt(step, round_, request_id.get())
     if write is not None:
-        await write(seed, attempt.token)
+        await write(attempt.token, f"written/{seed}")
+    if step.call:
+        await make_call(history, step.call, attempt.key)
     await _finish(history, attempt, step.seconds, step.failures)
     return attempt.token
 
@@ -35,7 +38,7 @@ async def undo(token: str, write: Write | None = None) -> None:
     done = history.attempt_of(token)
     attempt = history.begin_attempt(done.step, done.round, request_id.get(), token)
     if write is not None:
-        await write(seed, f"undo {token}")
+        await write(f"undo {token}", f"written/{seed}")
     await _finish(history, attempt, UNDO_S, 0 if history.undo_repaired else done.step.undo_failures)
 
 

@@ -47,6 +47,10 @@ class Step:
     undo: UndoKind = ""
     undo_failures: int = 0
     random_argument: bool = False
+    call: str = ""
+    """The kind of call that each attempt makes: see `calls.make_call`."""
+    body_call: str = ""
+    """The kind of call that the body makes after the step."""
 
 
 @dataclass(frozen=True, slots=True)

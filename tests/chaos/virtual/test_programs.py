@@ -12,7 +12,7 @@ from quorate.chaos.cli.main import main
 from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
 from quorate.chaos.virtual.programs import simulation
 from quorate.chaos.virtual.programs.checker import PROMISES
-from quorate.chaos.virtual.programs.generate import generate
+from quorate.chaos.virtual.programs.generate import BODY_CALLS, STEP_CALLS, generate
 from quorate.chaos.virtual.programs.printer import listing
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
 from quorate.hosts.agents.runs import step_runner
@@ -23,6 +23,7 @@ SOAK = bool(os.environ.get("QUORATE_SOAK"))
 BATCHES = 100 if SOAK else 4
 SMALL_BATCH = 10
 SEEDS_PER_MUTANT_MAX = 1000
+LATER_FEATURES = frozenset({"calls", "stalls", "retention"})
 FIRST_SEEDS = {
     "last-step-forgotten": 10,
     "results-as-asked": 10,
@@ -58,13 +59,23 @@ def test_every_program_holds(first, monkeypatch):
     reports = sorted((one.report for one in verdicts if one.violations), key=len)
     assert not reports, f"{len(reports)} programs failed; the shortest report:\n{reports[0]}"
     counts = sum((one.counts for one in verdicts), Counter())
-    for name in ("replays", "undos", "messages", "retries", "ended done", "ended cancelled"):
+    for name in (
+        "replays",
+        "undos",
+        "messages",
+        "calls",
+        "fault stall",
+        "retries",
+        "ended done",
+        "ended cancelled",
+    ):
         assert counts[name], f"the batches have no {name}"
 
 
 @pytest.mark.parametrize("seed", [2737, 81072, 83542, 84181, 85387, 151069])
 def test_a_program_that_once_failed_holds(seed):
-    verdicts = run_batch(seed // simulation.BATCH, Options())
+    """These seeds failed before the omitted features existed, which change a batch's timing."""
+    verdicts = run_batch(seed // simulation.BATCH, Options(LATER_FEATURES))
     assert [verdict.report for verdict in verdicts if verdict.violations] == []
 
 
@@ -114,6 +125,8 @@ def test_the_generator_uses_every_construct():
         *("quorate.sleep", "receive(", "finally", "except Exception", "except CancelledError"),
         *("self.write", "undo=closure", "undo_fails", "Retry(", "real_io(", "delay="),
         *("patched(", "continue_as_new", "cancels the run", "retry()"),
+        *(f"once({kind})" for kind in BODY_CALLS),
+        *(f"calls={kind}" for kind in STEP_CALLS),
     )
     assert [one for one in constructs if one not in text] == []
 
