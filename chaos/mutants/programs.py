@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core import codec
-from quorate.hosts.agents.runs import child_links, children, compensation
+from quorate.hosts.agents.runs import call_scopes, child_links, children, compensation, retention
 from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
@@ -124,6 +124,24 @@ def detached_child_cancelled(is_open: Bug, machine: Any, link: child_links.Link)
 def failed_child_not_retried(*_: Any) -> int:
     """A retried run only reads the old error of its child."""
     return 0
+
+
+@_replaces(retention, "is_kept_by", "child-expires-before-parent", "children")
+def child_expires_before_parent(*_: Any) -> bool:
+    """Retention deletes a child whose parent still exists."""
+    return False
+
+
+@_replaces(call_scopes, "until_answered", "unanswered-put-not-repeated", "outcome")
+def unanswered_put_not_repeated(_: Bug, call: Bug, **__: Any) -> Any:
+    """A put or a `run.send` raises if the cluster does not answer in time."""
+    return call()
+
+
+@_replaces(BodyScope, "request_id", "new-ask-id-at-each-replay", "calls")
+def new_ask_id_at_each_replay(request_id: Bug, scope: Any, name: str) -> str:
+    """The request ID of a body's ask depends on when it is made."""
+    return request_id(scope, f"{name} {asyncio.get_running_loop().time()}")
 
 
 @_replaces(RunExecution, "_end", "cancelled-ends-as-failed", "cancel")

@@ -347,7 +347,10 @@ def _children(history: History) -> Iterator[str]:
             yield f"{label} was started as more than one child run"
     for ending in history.endings:
         for id_, status in ending.children.items():
-            if history.children[id_].child == "detach":
+            round_, step = history.children[id_]
+            if status == "NotFound" and not _continued(history, round_, ending):
+                yield f"the child {id_} was deleted before its parent"
+            elif step.child == "detach":
                 if status == "cancelled":
                     yield f"the detached child {id_} was cancelled"
             elif ending.status != "done" and status in ("running", "waiting"):

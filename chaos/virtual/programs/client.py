@@ -234,16 +234,16 @@ class Client:
         async def read(host: Host) -> None:
             ending.written = await host.agents.get(Runner, history.agent).entries(f"written/{seed}")
             await host.kv.get(self._id)
-            ending.children = {id_: host.runs.get(id_).status for id_ in history.children}
+            ending.children = {id_: _status(host, id_) for id_ in history.children}
             steps = host.runs.get(self._id).watch()
-            ending.listed = [one.value async for one in steps if one.error is None]
+            ending.listed = [one.value async for one in steps if isinstance(one.value, str)]
 
         seed, self.doing = self._program.seed, "reading the agent's state and watch()"
         await self._call(read)
         # A host that is behind could still start the body, or believe that it has the agent.
         self.doing = "waiting until every host knows that the run has ended"
         for machine in history.world.machines.values():
-            while not _knows_the_end(machine.host, self._id):  # noqa: ASYNC110
+            while machine.host and _status(machine.host, self._id) not in ENDED:  # noqa: ASYNC110
                 await asyncio.sleep(AGAIN_S)
         ending.undisturbed = [
             one.token
@@ -267,11 +267,12 @@ class Client:
             history.effects = await self._call(read)
 
 
-def _knows_the_end(host: Host | None, run_id: str) -> bool:
+def _status(host: Host, run_id: str) -> str:
+    """Return the status of a run, or the name of the error that the host raises instead."""
     try:
-        return host is None or host.runs.get(run_id).status in ENDED
-    except QuorateError:
-        return False
+        return host.runs.get(run_id).status
+    except QuorateError as error:
+        return type(error).__name__
 
 
 def _submit(

@@ -148,8 +148,8 @@ class History:
         """When the client first called `cancel()`."""
         self.cancelled_at: float | None = None
         """When `cancel()` returned, if the run was still open then."""
-        self.children: dict[str, Step] = {}
-        """The child runs that have begun, by ID."""
+        self.children: dict[str, tuple[int, Step]] = {}
+        """The round and the step of each child run that has begun, by ID."""
         self.calls: set[str] = set()
         """The entries of the calls that must take effect."""
         self.effects: list[str] = []

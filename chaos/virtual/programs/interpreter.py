@@ -55,7 +55,8 @@ class Runner(Ledger):
         """Do one step of a program as a child run."""
         history, run = HISTORIES[seed], current_run.get()
         assert run is not None
-        step = history.children[run.id] = history.steps[label]
+        step = history.steps[label]
+        history.children[run.id] = round_, step
         retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
         work, arguments = step_functions.work, (seed, round_, label, 0.0)
         return await quorate.step(label, work, *arguments, retry=retry, timeout=step.timeout_s)
