@@ -71,11 +71,11 @@ class Injector:
         self._world.queue.after(delay_s, lambda: self._inject(history, machine, cause))
 
     def on_call(self) -> None:
-        """Perhaps stall one host or all hosts while a call is in flight, even during a fault."""
+        """Perhaps stall one, several or all hosts while a call is in flight, even during a fault."""
         world, rng = self._world, self._stall_rng
         if rng.random() >= self._stall_share:
             return
-        names = rng.choice((list(world.machines), rng.sample(list(world.machines), 1)))
+        names = rng.sample(list(world.machines), rng.randint(1, len(world.machines)))
         delay_s, seconds = rng.uniform(0, IN_FLIGHT_S), rng.choice(STALLS_S)
         for name in names:
             world.queue.after(delay_s, world.machines[name].pause)

@@ -192,12 +192,12 @@ class _Simulation:
 
     def _hooks(self) -> list[Change]:
         """Return hooks that time the faults, and tell a body's teardown from its cancellation."""
-        commit, leave = Bindings.commit, execution.RunExecution.leave
+        commit, stop = Bindings.commit, execution.RunExecution._stop
 
-        def on_leave(run: execution.RunExecution, *args: Any, **kwargs: Any) -> None:
+        def on_stop(run: execution.RunExecution) -> None:
             if (history := self._history_in(run.id)) is not None and run.id == history.run_id:
                 history.leave()
-            leave(run, *args, **kwargs)
+            stop(run)
 
         async def on_commit(
             bindings: Bindings, name: str, epoch: int, writes: Any = (), *args: Any, **kwargs: Any
@@ -220,7 +220,7 @@ class _Simulation:
             (retention, "KEPT_S", kept_s),
             (retention, "_ended_key", index_key),
             (Bindings, "commit", on_commit),
-            (execution.RunExecution, "leave", on_leave),
+            (execution.RunExecution, "_stop", on_stop),
             (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
 
