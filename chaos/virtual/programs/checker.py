@@ -251,9 +251,9 @@ def _by_step(history: History) -> dict[tuple[int, str], list[Attempt]]:
 
 def _undone_at(history: History) -> dict[str, int]:
     """Return the tick at which each result was first undone."""
-    return {
-        one.token: one.returned for one in reversed(history.attempts) if one.undoes and one.returned
-    }
+    # An attempt on a stalled host can return after the attempt that replaced it.
+    returns = [(one.token, one.returned) for one in history.attempts if one.undoes and one.returned]
+    return dict(sorted(returns, reverse=True))
 
 
 def _repeats(history: History) -> Iterator[str]:

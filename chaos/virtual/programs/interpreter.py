@@ -88,7 +88,7 @@ class Interpreter(Recorder):
                 await self._drain(main)
         except (Exception, asyncio.CancelledError) as error:
             self._on_error(error)
-            execution.error = type(error).__name__
+            execution.error = "" if execution.closed else type(error).__name__
             self._end(main, "raised", describe(error))
             raise
         execution.answer = main.checksum

@@ -32,6 +32,7 @@ from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.runs import execution, local_runs, retention
+from quorate.hosts.agents.runs.executor import LiveExecutor
 
 BATCH = 50
 """The number of programs that share a cluster."""
@@ -192,12 +193,16 @@ class _Simulation:
 
     def _hooks(self) -> list[Change]:
         """Return hooks that time the faults, and tell a body's teardown from its cancellation."""
-        commit, stop = Bindings.commit, execution.RunExecution._stop
+        commit, leave, fail = Bindings.commit, execution.RunExecution.leave, LiveExecutor._fail
 
-        def on_stop(run: execution.RunExecution) -> None:
-            if (history := self._history_in(run.id)) is not None and run.id == history.run_id:
-                history.leave()
-            stop(run)
+        def on_leave(run: execution.RunExecution) -> None:
+            self._note_leaving(run.id)
+            leave(run)
+
+        def on_failed_write(executor: LiveExecutor, error: BaseException) -> None:
+            if not executor.sequencer.outcome.done():
+                self._note_leaving(executor._journal.id)
+            fail(executor, error)
 
         async def on_commit(
             bindings: Bindings, name: str, epoch: int, writes: Any = (), *args: Any, **kwargs: Any
@@ -220,9 +225,14 @@ class _Simulation:
             (retention, "KEPT_S", kept_s),
             (retention, "_ended_key", index_key),
             (Bindings, "commit", on_commit),
-            (execution.RunExecution, "_stop", on_stop),
+            (execution.RunExecution, "leave", on_leave),
+            (LiveExecutor, "_fail", on_failed_write),
             (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
+
+    def _note_leaving(self, run_id: str) -> None:
+        if RUN_ID.fullmatch(run_id) and (history := self._history_in(run_id)) is not None:
+            history.leave()
 
     # --- verdicts ---------------------------------------------------------------------------------
 

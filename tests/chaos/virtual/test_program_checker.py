@@ -1,4 +1,4 @@
-"""The checker of generated programs excuses a changed decision only if a timer ended the run."""
+"""The checker of generated programs accepts only what a program or a fault explains."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.chaos.virtual.programs.checker import _decisions
+from quorate.chaos.virtual.programs.checker import _decisions, _outcomes, _undone_at
 from quorate.chaos.virtual.programs.generate import generate
-from quorate.chaos.virtual.programs.history import Execution, History
+from quorate.chaos.virtual.programs.history import Ending, Execution, History
 
 
 def violations(*, winner="z1 slept", **ending):
@@ -39,3 +39,16 @@ def test_a_message_may_not_replace_any_other_outcome(change):
     assert violations(**change) == [
         "in task b, #1 saw `r2 raised CancelledError` but #2 saw `r2 = 7`"
     ]
+
+
+def test_an_undo_counts_from_its_first_return_even_if_a_stalled_attempt_began_earlier():
+    attempts = [SimpleNamespace(token="s1", undoes=True, returned=tick) for tick in (9, 5, None)]
+    assert _undone_at(SimpleNamespace(attempts=attempts)) == {"s1": 5}
+
+
+@pytest.mark.parametrize(("error", "count"), [("PlannedError: s1", 0), ("OutcomeUnknown: late", 1)])
+def test_a_run_may_fail_only_with_the_error_of_its_body(error, count):
+    history = History(generate(0), SimpleNamespace(now=5.0), "agent")
+    history.executions.append(Execution(1, 0, 0, None, None, 0, error="PlannedError"))
+    history.endings.append(Ending(0, 0, "failed", None, error))
+    assert len(list(_outcomes(history))) == count

@@ -42,8 +42,16 @@ FIRST_SEEDS = {
     "late-message-lost": 10,
     "warning-in-every-replay": 80,
     "continuation-never-starts": 60,
+    "new-ask-id-at-each-replay": 40,
+    "unanswered-put-not-repeated": 260,
 }
 """The first seed of a small batch that is known to find the bug, unless that is 0."""
+LATER_MUTANTS = {
+    "child-expires-before-parent": 1,
+    "new-ask-id-at-each-replay": 1,
+    "unanswered-put-not-repeated": 3,
+}
+"""The bugs that need `LATER_FEATURES`, with their number of hosts."""
 
 
 def test_the_quick_batches_cover_one_three_and_five_hosts():
@@ -97,7 +105,9 @@ def test_every_promise_has_an_injected_bug():
 @pytest.mark.parametrize("plant", PROGRAM_MUTANTS)
 def test_the_injected_bug_is_found(plant, monkeypatch):
     monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)  # the search stops sooner
-    options, promise = Options(plant=plant, hosts=1), PROGRAM_MUTANTS[plant].promise
+    without = frozenset() if plant in LATER_MUTANTS else LATER_FEATURES
+    options = Options(without, plant, hosts=LATER_MUTANTS.get(plant, 1))
+    promise = PROGRAM_MUTANTS[plant].promise
     first, batches = FIRST_SEEDS.get(plant, 0) // SMALL_BATCH, SEEDS_PER_MUTANT_MAX // SMALL_BATCH
     assert any(
         violation.promise == promise
