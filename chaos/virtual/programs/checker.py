@@ -147,7 +147,9 @@ def _messages(history: History) -> Iterator[str]:
                 got = earlier + got
                 if got != list(range(len(got))):
                     yield f"#{one.number} has received the messages {name!r} as {got}"
-                elif _drained(history, one) and len(got) < history.sent[name]:
+                elif (
+                    one.outcome == "returned" and not history.era and len(got) < history.sent[name]
+                ):
                     yield f"#{one.number} received {len(got)} of {history.sent[name]} {name!r}"
                 longest = max(longest, got, key=len)
             earlier = longest
@@ -170,10 +172,6 @@ def _warnings(history: History) -> Iterator[str]:
     is_random = any(step.random_argument for step in history.steps.values())
     if history.warnings > history.program.rounds * is_random:
         yield f"changed arguments were reported {history.warnings} times"
-
-
-def _drained(history: History, execution: Execution) -> bool:
-    return execution.outcome == "returned" and not history.era
 
 
 def _outcomes(history: History) -> Iterator[str]:

@@ -71,7 +71,7 @@ class Injector:
         self._world.queue.after(delay_s, lambda: self._inject(history, machine, cause))
 
     def on_call(self) -> None:
-        """Perhaps stall one, several or all hosts while a call is in flight, even during a fault."""
+        """Perhaps stall some or all hosts while a call is in flight, even during another fault."""
         world, rng = self._world, self._stall_rng
         if rng.random() >= self._stall_share:
             return

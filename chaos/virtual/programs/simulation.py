@@ -3,6 +3,9 @@
 Invariants: a seed always runs in the same batch, on the same cluster, with the same faults.
 """
 
+# The hooks reach into the engine.
+# pyright: reportPrivateUsage=false
+
 from __future__ import annotations
 
 import asyncio
@@ -192,7 +195,7 @@ class _Simulation:
     # --- the only places that depend on the engine ------------------------------------------------
 
     def _hooks(self) -> list[Change]:
-        """Return hooks that time the faults, and tell a body's teardown from its cancellation."""
+        """Return hooks that time faults, shorten retention, and recognize a body's teardown."""
         commit, leave, fail = Bindings.commit, execution.RunExecution.leave, LiveExecutor._fail
 
         def on_leave(run: execution.RunExecution) -> None:
