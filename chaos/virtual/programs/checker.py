@@ -147,9 +147,7 @@ def _messages(history: History) -> Iterator[str]:
                 got = earlier + got
                 if got != list(range(len(got))):
                     yield f"#{one.number} has received the messages {name!r} as {got}"
-                elif (
-                    one.outcome == "returned" and not history.era and len(got) < history.sent[name]
-                ):
+                elif _drained(history, one) and len(got) < history.sent[name]:
                     yield f"#{one.number} received {len(got)} of {history.sent[name]} {name!r}"
                 longest = max(longest, got, key=len)
             earlier = longest
@@ -174,14 +172,20 @@ def _warnings(history: History) -> Iterator[str]:
         yield f"changed arguments were reported {history.warnings} times"
 
 
+def _drained(history: History, execution: Execution) -> bool:
+    return execution.outcome == "returned" and not history.era
+
+
 def _outcomes(history: History) -> Iterator[str]:
     for ending in history.endings:
         executions = [one for one in history.executions if one.era == ending.era]
         answers = [one.answer for one in executions if one.outcome == "returned"]
         if ending.status == "done" and ending.answer not in answers:
             yield f"the run answered {ending.answer}, but its body returned {answers}"
-        is_own = any(one.error and f"{one.error}:" in ending.error for one in executions)
-        if ending.status == "failed" and not is_own:
+        # Before Python 3.13, a task group that has failed can make `asyncio.timeout` raise
+        # `CancelledError`. The run then fails with `Cancelled`.
+        own = (one.error.removesuffix("Error") for one in executions)
+        if ending.status == "failed" and not any(name and name in ending.error for name in own):
             yield f"the run failed, but not through its own code: {ending.error}"
         asked = history.undo_repaired or (history.cancel_tick is not None and not ending.era)
         if ending.status == "cancelled" and not asked:

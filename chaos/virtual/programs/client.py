@@ -98,18 +98,19 @@ class Client:
     # --- while the run is open --------------------------------------------------------------------
 
     async def _start(self) -> None:
-        history, program, delay_s = self._history, self._program, self._program.delay_s
+        history, program = self._history, self._program
 
         async def start(host: Host) -> None:
             runner = await host.agents.start(Runner, history.agent, on_conflict="use_existing")
             if any(step.body_call == "run.send" for step in history.steps.values()):
                 inbox = host.agents.get(Ledger, history.ledger).inbox()
                 await host.runs.start(inbox, request_id=history.ledger)
+            call = runner.body(program.seed, 0)
             wait.begun_at.append(history.now)
-            await host.runs.start(runner.body(program.seed, 0), request_id=self._id, delay=delay_s)
+            await host.runs.start(call, request_id=self._id, delay=program.delay_s)
 
         history.note("client: start()")
-        wait = history.waits[0, 0, "start"] = Wait(delay_s, durable=True)
+        wait = history.waits[0, 0, "start"] = Wait(program.delay_s, durable=True)
         await self._call(start)
 
     async def _send_all(self) -> None:

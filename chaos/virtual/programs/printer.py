@@ -68,7 +68,8 @@ def _block(block: Block) -> list[str]:
 def _node(node: Node) -> list[str]:
     match node:
         case Step():
-            return [_step(node) + (f"; once({node.body_call})" if node.body_call else "")]
+            calls = f"  # calls {node.call or 'nothing'}, then {node.body_call or 'nothing'}"
+            return [_step(node) + (calls if node.call or node.body_call else "")]
         case Sleep(label, seconds, durable):
             return [f"await {'quorate' if durable else 'asyncio'}.sleep({seconds:g})  # {label}"]
         case Receive(label, name, timeout_s):
@@ -101,8 +102,6 @@ def _step(step: Step) -> str:
     words = [repr(step.label), "self.write" if step.own else "work", f"takes={step.seconds:g}"]
     if step.random_argument:
         words.append("random()")
-    if step.call:
-        words.append(f"calls={step.call}")
     if step.failures:
         words.append(f"fails={_times(step.failures)}")
     if step.tries > 1:

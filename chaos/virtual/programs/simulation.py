@@ -34,12 +34,11 @@ from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.agents.runs import execution, local_runs, retention
-from quorate.hosts.agents.runs.executor import LiveExecutor
+from quorate.hosts.agents.runs import execution, executor, local_runs, retention
 
 BATCH = 50
 """The number of programs that share a cluster."""
-CLUSTER_FEATURES = ("faults", "passivation", "task-factories", "retention", "stalls")
+CLUSTER_FEATURES = ("faults", "passivation", "task-factories", "retention")
 HOSTS = (1, 3, 1, 5, 1, 1, 3, 1, 1, 1)
 """Cluster sizes of successive batches. A program costs about as many times more as it has hosts."""
 STARTS_WITHIN_S = 5.0
@@ -136,8 +135,7 @@ class _Simulation:
         for seed in range(batch * BATCH, (batch + 1) * BATCH):
             agent = f"runner:{seed - 1 if seed % 5 == 4 else seed}"  # some runs share an agent
             self._histories[seed] = History(generate(seed, options.without), world, agent)
-            if "stalls" not in options.without:
-                self._histories[seed].on_call = self._injector.on_call
+            self._histories[seed].on_call = self._injector.on_call
 
     def run(self) -> list[Verdict]:
         world = self._world
@@ -196,16 +194,16 @@ class _Simulation:
 
     def _hooks(self) -> list[Change]:
         """Return hooks that time faults, shorten retention, and recognize a body's teardown."""
-        commit, leave, fail = Bindings.commit, execution.RunExecution.leave, LiveExecutor._fail
+        commit, leave = Bindings.commit, execution.RunExecution.leave
 
         def on_leave(run: execution.RunExecution) -> None:
             self._note_leaving(run.id)
             leave(run)
 
-        def on_failed_write(executor: LiveExecutor, error: BaseException) -> None:
-            if not executor.sequencer.outcome.done():
-                self._note_leaving(executor._journal.id)
-            fail(executor, error)
+        def on_failed_write(live: Any, error: Any, fail: Any = executor.LiveExecutor._fail) -> None:
+            if not live.sequencer.outcome.done():
+                self._note_leaving(live._journal.id)
+            fail(live, error)
 
         async def on_commit(
             bindings: Bindings, name: str, epoch: int, writes: Any = (), *args: Any, **kwargs: Any
@@ -229,7 +227,7 @@ class _Simulation:
             (retention, "_ended_key", index_key),
             (Bindings, "commit", on_commit),
             (execution.RunExecution, "leave", on_leave),
-            (LiveExecutor, "_fail", on_failed_write),
+            (executor.LiveExecutor, "_fail", on_failed_write),
             (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
 

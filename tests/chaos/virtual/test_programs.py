@@ -23,7 +23,7 @@ SOAK = bool(os.environ.get("QUORATE_SOAK"))
 BATCHES = 100 if SOAK else 4
 SMALL_BATCH = 10
 SEEDS_PER_MUTANT_MAX = 1000
-LATER_FEATURES = frozenset({"calls", "stalls", "retention"})
+LATER_FEATURES = frozenset({"calls", "retention"})
 FIRST_SEEDS = {
     "last-step-forgotten": 10,
     "results-as-asked": 10,
@@ -135,8 +135,8 @@ def test_the_generator_uses_every_construct():
         *("quorate.sleep", "receive(", "finally", "except Exception", "except CancelledError"),
         *("self.write", "undo=closure", "undo_fails", "Retry(", "real_io(", "delay="),
         *("patched(", "continue_as_new", "cancels the run", "retry()"),
-        *(f"once({kind})" for kind in BODY_CALLS),
-        *(f"calls={kind}" for kind in STEP_CALLS),
+        *(f"then {kind}" for kind in BODY_CALLS),
+        *(f"calls {kind}," for kind in STEP_CALLS),
     )
     assert [one for one in constructs if one not in text] == []
 
