@@ -28,6 +28,7 @@ PROMISES = {
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "keys": "an idempotency key is stable across attempts, and new after an undo",
     "children": "a child starts once, and is cancelled and retried with its parent unless detached",
+    "calls": "an `exactly_once` call, `run.send` or `host.runs.start` takes effect once",
     "cancel": "a cancelled run ends as cancelled",
     "cleanup": "a cancelled run can do steps in `finally`",
     "timers": "a wait ends neither early nor much too late",
@@ -67,6 +68,7 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("undo", _undo_order(history)),
         ("keys", _keys(history)),
         ("children", _children(history)),
+        ("calls", _calls(history)),
         ("cancel", _cancellation(history, faults)),
         ("timers", _timers(history, faults)),
         ("outcome", _outcomes(history)),
@@ -180,8 +182,11 @@ def _outcomes(history: History) -> Iterator[str]:
         answers = [one.answer for one in executions if one.outcome == "returned"]
         if ending.status == "done" and ending.answer not in answers:
             yield f"the run answered {ending.answer}, but its body returned {answers}"
-        if ending.status == "failed" and not any(one.outcome == "raised" for one in executions):
-            yield f"the run failed, but its body did not raise: {ending.error}"
+        # Before Python 3.13, a task group that has failed can make `asyncio.timeout` raise
+        # `CancelledError`. The run then fails with `Cancelled`.
+        own = (one.error.removesuffix("Error") for one in executions)
+        if ending.status == "failed" and not any(name and name in ending.error for name in own):
+            yield f"the run failed, but not through its own code: {ending.error}"
         asked = history.undo_repaired or (history.cancel_tick is not None and not ending.era)
         if ending.status == "cancelled" and not asked:
             yield "the run ended as cancelled, but nobody cancelled it"
@@ -248,9 +253,9 @@ def _by_step(history: History) -> dict[tuple[int, str], list[Attempt]]:
 
 def _undone_at(history: History) -> dict[str, int]:
     """Return the tick at which each result was first undone."""
-    return {
-        one.token: one.returned for one in reversed(history.attempts) if one.undoes and one.returned
-    }
+    # An attempt on a stalled host can return after the attempt that replaced it.
+    returns = [(one.token, one.returned) for one in history.attempts if one.undoes and one.returned]
+    return dict(sorted(returns, reverse=True))
 
 
 def _repeats(history: History) -> Iterator[str]:
@@ -332,13 +337,22 @@ def _keys(history: History) -> Iterator[str]:
                 yield f"{one.token} was undone, but {later.token} reused the key {one.key!r}"
 
 
+def _calls(history: History) -> Iterator[str]:
+    for entry, times in Counter(history.effects).items():
+        if times > 1:
+            yield f"the call {entry!r} took effect {times} times"
+
+
 def _children(history: History) -> Iterator[str]:
     for (_, label), attempts in _by_step(history).items():
         if attempts[0].step.child and len({one.key for one in attempts}) > 1:
             yield f"{label} was started as more than one child run"
     for ending in history.endings:
         for id_, status in ending.children.items():
-            if history.children[id_].child == "detach":
+            round_, step = history.children[id_]
+            if status == "NotFound" and not _continued(history, round_, ending):
+                yield f"the child {id_} was deleted before its parent"
+            elif step.child == "detach":
                 if status == "cancelled":
                     yield f"the detached child {id_} was cancelled"
             elif ending.status != "done" and status in ("running", "waiting"):

@@ -68,7 +68,8 @@ def _block(block: Block) -> list[str]:
 def _node(node: Node) -> list[str]:
     match node:
         case Step():
-            return [_step(node)]
+            calls = f"  # calls {node.call or 'nothing'}, then {node.body_call or 'nothing'}"
+            return [_step(node) + (calls if node.call or node.body_call else "")]
         case Sleep(label, seconds, durable):
             return [f"await {'quorate' if durable else 'asyncio'}.sleep({seconds:g})  # {label}"]
         case Receive(label, name, timeout_s):

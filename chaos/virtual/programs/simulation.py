@@ -3,13 +3,16 @@
 Invariants: a seed always runs in the same batch, on the same cluster, with the same faults.
 """
 
+# The hooks reach into the engine.
+# pyright: reportPrivateUsage=false
+
 from __future__ import annotations
 
 import asyncio
 import random
 import re
 from collections import Counter
-from collections.abc import Awaitable, Coroutine, Sequence
+from collections.abc import Coroutine
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -19,6 +22,7 @@ from quorate.chaos.patches import Change, changed
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.programs.calls import Ledger
 from quorate.chaos.virtual.programs.checker import check
 from quorate.chaos.virtual.programs.client import Client
 from quorate.chaos.virtual.programs.faults import Injector
@@ -30,14 +34,15 @@ from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.agents.runs import execution, local_runs
+from quorate.hosts.agents.runs import execution, executor, local_runs, retention
 
 BATCH = 50
 """The number of programs that share a cluster."""
-CLUSTER_FEATURES = ("faults", "passivation", "task-factories")
+CLUSTER_FEATURES = ("faults", "passivation", "task-factories", "retention")
 HOSTS = (1, 3, 1, 5, 1, 1, 3, 1, 1, 1)
 """Cluster sizes of successive batches. A program costs about as many times more as it has hosts."""
 STARTS_WITHIN_S = 5.0
+RETENTION_S = 0.1
 STUCK_S = 150.0
 """A run has stopped for good if nothing has happened to any open run for this long."""
 BATCH_MAX_S = 900.0
@@ -130,6 +135,7 @@ class _Simulation:
         for seed in range(batch * BATCH, (batch + 1) * BATCH):
             agent = f"runner:{seed - 1 if seed % 5 == 4 else seed}"  # some runs share an agent
             self._histories[seed] = History(generate(seed, options.without), world, agent)
+            self._histories[seed].on_call = self._injector.on_call
 
     def run(self) -> list[Verdict]:
         world = self._world
@@ -159,6 +165,7 @@ class _Simulation:
         host = machine.host
         assert host is not None
         machine.loop.call_soon(lambda: host.agents.register(Runner))
+        machine.loop.call_soon(lambda: host.agents.register(Ledger))
 
     def _run_clients(self, loop: IncarnationLoop) -> None:
         queue = self._world.queue
@@ -186,41 +193,47 @@ class _Simulation:
     # --- the only places that depend on the engine ------------------------------------------------
 
     def _hooks(self) -> list[Change]:
-        """Return hooks that time the faults, and tell a body's teardown from its cancellation."""
+        """Return hooks that time faults, shorten retention, and recognize a body's teardown."""
         commit, leave = Bindings.commit, execution.RunExecution.leave
 
-        def on_leave(run: execution.RunExecution, *args: Any, **kwargs: Any) -> None:
-            if (history := self._history_in(run.id)) is not None and run.id == history.run_id:
-                history.leave()
-            leave(run, *args, **kwargs)
+        def on_leave(run: execution.RunExecution) -> None:
+            self._note_leaving(run.id)
+            leave(run)
 
-        def on_commit(
-            bindings: Bindings,
-            name: str,
-            epoch: int,
-            writes: Sequence[Any] = (),
-            *args: Any,
-            **kwargs: Any,
-        ) -> Awaitable[Any]:
-            keys = [write[1] for write in writes if write[1].startswith("run-")]
-            return self._commit(
-                keys, lambda: commit(bindings, name, epoch, writes, *args, **kwargs)
-            )
+        def on_failed_write(live: Any, error: Any, fail: Any = executor.LiveExecutor._fail) -> None:
+            if not live.sequencer.outcome.done():
+                self._note_leaving(live._journal.id)
+            fail(live, error)
 
+        async def on_commit(
+            bindings: Bindings, name: str, epoch: int, writes: Any = (), *args: Any, **kwargs: Any
+        ) -> Any:
+            key = next((write[1] for write in writes if write[1].startswith("run-")), "")
+            if (history := self._history_in(key)) is not None:
+                self._injector.on_commit(history, key, done=False)
+            committed = await commit(bindings, name, epoch, writes, *args, **kwargs)
+            if history is not None:
+                self._injector.on_commit(history, key, done=True)
+            return committed
+
+        def index_key(ended_ms: int, id_: str, key: Any = retention._ended_key) -> str:
+            # A program's own run must not expire, because its client inspects and retries it.
+            is_exempt = ended_ms and RUN_ID.fullmatch(id_)
+            return key(ended_ms + int(BATCH_MAX_S * 1000) if is_exempt else ended_ms, id_)
+
+        kept_s = retention.KEPT_S if "retention" in self._options.without else RETENTION_S
         return [
+            (retention, "KEPT_S", kept_s),
+            (retention, "_ended_key", index_key),
             (Bindings, "commit", on_commit),
             (execution.RunExecution, "leave", on_leave),
+            (executor.LiveExecutor, "_fail", on_failed_write),
             (local_runs, "IN_MEMORY_S", self._setup.in_memory_s),
         ]
 
-    async def _commit(self, keys: list[str], commit: Any) -> Any:
-        history = self._history_in(keys[0]) if keys else None
-        if history is None:
-            return await commit()
-        self._injector.on_commit(history, keys[0], done=False)
-        committed = await commit()
-        self._injector.on_commit(history, keys[0], done=True)
-        return committed
+    def _note_leaving(self, run_id: str) -> None:
+        if RUN_ID.fullmatch(run_id) and (history := self._history_in(run_id)) is not None:
+            history.leave()
 
     # --- verdicts ---------------------------------------------------------------------------------
 
@@ -252,6 +265,7 @@ class _Simulation:
                 "steps": sum(not one.undoes for one in history.attempts),
                 "undos": sum(one.undoes for one in history.attempts),
                 "messages": history.sent.total(),
+                "calls": len(history.effects),
                 "retries": history.era,
                 "continuations": max((round_ for _, round_ in rounds), default=0),
             }
