@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec, tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.background_calls import until_answered
 from quorate.core.errors import (
     AgentNotFound,
     NoQuorum,
@@ -213,6 +214,13 @@ class _PendingTell(NamedTuple):
     sent_at: float = 0.0
 
 
+async def start_recipient(context: AgentContext, starts: Starts) -> None:
+    """Start the agent of a stored message. If that fails, the message waits for another starter."""
+    now, timeout_s = context.group.clock.monotonic, context.settings.timeout_s
+    with suppress(QuorateError):
+        await until_answered(lambda: starts(now() + timeout_s))
+
+
 class GuaranteedSender:
     """The guaranteed tells that one host sends."""
 
@@ -307,11 +315,7 @@ class GuaranteedSender:
         """Start the receiving agent if the sending turn has committed."""
         buffer: Any = turn.buffer
         if buffer is not None and buffer.receipt.committed and not self._stopped:
-            self._spawn(self._bring_up(starts), "start message recipients")
-
-    async def _bring_up(self, starts: Starts) -> None:
-        with suppress(QuorateError):  # the message waits a while for another starter
-            await starts(self._group.clock.monotonic() + self._context.settings.timeout_s)
+            self._spawn(start_recipient(self._context, starts), "start message recipients")
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Start a task outside any turn."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
-from quorate.hosts.agents.runs.children import Child, Children, WaitingStep
+from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
@@ -204,9 +204,9 @@ class StepScope:
         link = self._link(content)._replace(identity=identity, path=self.children.paths.get(name))
         await self.children.journal.keep_step(LINK + name, link.row())
 
-    def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
+    def tell(self, name: str, content: str, tell: Tell) -> None:
         """Send a message, unless an earlier attempt has done so."""
-        self.children.tell(name, self._link(content), send)
+        self.children.tell(name, self._link(content), tell)
 
 
 class BodyScope:
@@ -497,9 +497,9 @@ class BodyScope:
         if self.children is not None and not self._body.sequencer.outcome.done():
             self.children.cancel_awaited(step)
 
-    def tell(self, name: str, content: str, send: Callable[[], object]) -> None:
+    def tell(self, name: str, content: str, tell: Tell) -> None:
         if self.children is not None and self.must_send(name):
-            self.children.tell(name, Link(name, content, self._run.retries), send)
+            self.children.tell(name, Link(name, content, self._run.retries), tell)
 
 
 def _result_label(id_: str) -> str:

@@ -18,6 +18,7 @@ from quorate.core import codec, tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.tasks import shield, start_task
+from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.retention import is_being_deleted
@@ -84,6 +85,14 @@ class Child(NamedTuple):
     independent: bool = False
     kind: str = ""
     """See `ProxyTypeInfo.kind`."""
+
+
+class Tell(NamedTuple):
+    """A message that a run sends once."""
+
+    agent: str
+    starts: Starts | None
+    send: Callable[[], object]
 
 
 class Children:
@@ -403,18 +412,21 @@ class Children:
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def tell(self, name: str, link: Link, send: Callable[[], object]) -> None:
-        """Call `send` in a turn of the agent whose commit stores the link, unless it exists."""
+    def tell(self, name: str, link: Link, tell: Tell) -> None:
+        """Send a tell in a turn of the agent whose commit stores the link, unless it exists."""
         activation, link = self.activation, link._replace(path=self.paths.get(name))
 
         async def turn(_: object) -> None:
             await activation.state.settled()  # an earlier turn's outcome may have been unknown
             if self.link(name) is None:
-                send()
+                tell.send()
                 key = step_key(self.journal.id, LINK + name)
                 activation.state.begin(current_turn.get()).add_row(STEPS, key, link.row().encode())
 
         async def attempt() -> bool:
+            # No replay would start the agent if this host crashed after the commit.
+            if tell.starts is not None and self._machine.agent(tell.agent) is None:
+                await start_recipient(self._context, tell.starts)
             ended: asyncio.Queue[BaseException | None] = asyncio.Queue()
             activation.post(turn, label="send a message of a run", done=ended.put_nowait)
             if isinstance(error := await ended.get(), Unavailable):

@@ -21,7 +21,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_scope,
     current_step,
 )
-from quorate.hosts.agents.runs.children import Child
+from quorate.hosts.agents.runs.children import Child, Tell
 from quorate.hosts.agents.runs.recorded_ask import RecordedAsk
 from quorate.hosts.agents.runs.result_metadata import read_result
 from quorate.hosts.agents.runs.steps import current_run
@@ -128,12 +128,12 @@ def _tell_once(to: To, args: Args, kwargs: Named) -> bool:
     body, known = _parts(to, args, kwargs)
     content = content_of(f"{method!r} of agent {agent!r}", [options.get("request_id", "")], body)
     name, options = scope.name("tell", content), _once_options(to, known)
-    if _is_foreign(scope, to):
+    if is_foreign := _is_foreign(scope, to):
         options["request_id"] = scope.request_id(name)
     send = partial(calls.tell, agent, method, *decode_call(body), options)
     if "request_id" in options:  # a turn's commit would drop the ID
         send = partial(Context().run, send)
-    scope.tell(name, content, send)
+    scope.tell(name, content, Tell(agent, None if is_foreign else known.starts, send))
     return True
 
 

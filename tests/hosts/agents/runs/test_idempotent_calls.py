@@ -7,6 +7,7 @@ import pytest
 import quorate
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
+from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.runs import retention
 from tests.hosts.agents.runs.children_support import (
@@ -260,3 +261,32 @@ async def test_a_host_that_missed_the_end_of_a_run_does_not_undo_its_retry(monke
         await run.retry()
         retried.set()
         assert await run == "x"
+
+
+async def test_a_tell_reaches_a_new_agent_although_its_sender_dies_at_the_commit(monkeypatch):
+    async def body(_, worker):
+        worker.options(delivery="exactly_once").tell.hear("x")
+
+    monkeypatch.setattr(GuaranteedSender, "_start", lambda *_: None)
+    async with family(body) as (_, _, run):
+        await run
+        await pause(3)
+        assert EVENTS == ["x"]
+
+
+async def test_a_new_epoch_on_the_same_host_does_not_fail_a_put(monkeypatch):
+    async def fence_the_link(self, name, epoch, writes, *marks, **options):
+        activation = cluster.hosts["b"].runtime.agents.live["parent"]
+        if writes and "~link" in writes[0][1] and not EVENTS:
+            EVENTS.append("fenced")
+            activation.epoch += 1
+            raise quorate.Fenced("injected")
+        return await commit(self, name, activation.record.epoch, writes, *marks, **options)
+
+    async def body(agent, _):
+        await CALLS["put"](agent)
+
+    commit = Bindings.commit
+    async with family(body) as (cluster, _, run):
+        monkeypatch.setattr(Bindings, "commit", fence_the_link)
+        assert await ended(run) == "done" and EVENTS == ["fenced"]
