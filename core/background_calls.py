@@ -106,7 +106,8 @@ async def until_answered(
     call: Callable[[], Awaitable[R]],
     *,
     has_timeout: bool = False,
-    is_answered: Callable[[], bool] = bool,
+    on_delay: Callable[[Unavailable], object] = lambda _: None,
+    failed_in_method: Callable[[], bool] = lambda: False,
 ) -> R:
     """Repeat an idempotent call of a run until the cluster answers.
 
@@ -114,7 +115,8 @@ async def until_answered(
         call: Makes the call, always under the same request ID.
         has_timeout: Whether the user has limited the call's time. Like a full queue, that ends the
             call only while it has certainly had no effect.
-        is_answered: Returns whether the last error came from the user's own code.
+        on_delay: Gets each error after which the call is repeated.
+        failed_in_method: Returns whether the user's own method has raised an error.
 
     Returns:
         The result of the call.
@@ -132,8 +134,9 @@ async def until_answered(
             except Unavailable as error:
                 has_timed_out = has_timeout and error.outcome == "not_applied"
                 is_refused = has_timed_out or isinstance(error, Overloaded)
-                if is_answered() or (is_refused and not outcome.may_be_applied):
+                if failed_in_method() or (is_refused and not outcome.may_be_applied):
                     raise
                 outcome.record(error)
+                on_delay(error)
             wait_s = backoff_s(next(failures), BACKOFF_FIRST_S, UNANSWERED_BACKOFF_MAX_S)
             await asyncio.sleep(wait_s)

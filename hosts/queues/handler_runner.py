@@ -16,7 +16,8 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core import retry_policy, tracing, typed
 from quorate.core.background_calls import begin_background
-from quorate.core.errors import JobLost, QuorateError, Timeout, UsageError
+from quorate.core.error_logging import Cause
+from quorate.core.errors import JobLost, NotFound, QuorateError, Timeout, UsageError
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
@@ -137,6 +138,8 @@ class Worker:
         self._home, self._limits, self._workers = home, limits, home.jobs.workers
         self._loop = asyncio.get_running_loop()
         self._failures = home.transport.failures
+        self._last_errors: dict[Job[Any], Cause] = {}
+        """The errors of last attempts, until their reports are confirmed."""
         self._is_stopping = False
         self._idle: dict[asyncio.Task[Any], None] = {}
         """Slots without a job. A stop cancels them at once."""
@@ -207,11 +210,27 @@ class Worker:
                 except BaseException:
                     place.leave()
                     raise
+                if job in self._last_errors:
+                    await self._log_last_attempt(job, reported)
         except asyncio.CancelledError:
             if not self._is_stopping:
                 raise
         if reported is not None:
             await asyncio.wait([reported])
+
+    async def _log_last_attempt(self, job: Job[Any], reported: asyncio.Future[None] | None) -> None:
+        """Log a dead letter, unless the job was finished or cancelled before its report."""
+        home, is_dead = self._home, True
+        try:
+            if reported is not None:
+                await asyncio.wait([reported])
+            view = await home.jobs.get(CLEAN_UP_S, home.name, job.id)
+            is_dead = view["status"] != "done"
+        except QuorateError as error:
+            is_dead = not isinstance(error, NotFound)
+        finally:
+            cause = self._last_errors.pop(job)
+            self._failures.job_failed(home.name, job.id, cause, is_dead=is_dead)
 
     async def _outlast(
         self,
@@ -257,7 +276,7 @@ class Worker:
                     transport.error_log, what, partial(transport.large.upload, result)
                 )
         except UsageError as error:
-            self._failures.job_failed(self._home.name, job.id, error)
+            self._last_errors[job] = error
             return "give up", _text(error)
 
     @contextmanager
@@ -313,8 +332,10 @@ class Worker:
         # With running threads, the report goes through `Jobs.settle`, which logs it.
         if verdict[0] in ("fail", "give up") and not threads:
             cause = (None if work.cancelled() else work.exception()) or verdict[1]
-            is_dead = verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1
-            self._failures.job_failed(self._home.name, job.id, cause, is_dead=is_dead)
+            if verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1:
+                self._last_errors[job] = cause
+            else:
+                self._failures.job_failed(self._home.name, job.id, cause, is_dead=False)
         return verdict, threads
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:

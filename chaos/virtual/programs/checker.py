@@ -113,16 +113,19 @@ def _decisions(history: History) -> Iterator[str]:
 
 def _is_taken_back(history: History, one: Execution, later: Execution) -> bool:
     """Whether a timeout ended the first execution, and the later one got a message in its place."""
-    pairs = (
+    pairs = [
         (mine, theirs)
         for task, decisions in one.decisions.items()
         for mine, theirs in zip(decisions, later.decisions.get(task, ()), strict=False)
-    )
+    ]
     (tick, first), (_, second) = min(pair for pair in pairs if pair[0][1] != pair[1][1])
     is_last = one.outcome in OWN_ENDS and history.log[tick - 1][0] == one.ended_at
     if first.startswith("returned"):  # the timeout of the last message is not an observation
         missed_it = bool(history.sent[LATE]) and not one.received[LATE]
         return missed_it and second == "raised CancelledError"
+    if first.endswith("slept") and second.endswith("CancelledError"):  # a receive has now won
+        cut_off = (theirs[1] for mine, theirs in pairs if mine[1].endswith("CancelledError"))
+        return is_last and any(text.startswith("r") and " = " in text for text in cut_off)
     # A sleep in another task is a timeout too, if it ends the run and thus cancels a receive.
     seen = (decision for decisions in one.decisions.values() for decision in decisions)
     last = (text for at, text in seen if history.log[at - 1][0] == one.ended_at)

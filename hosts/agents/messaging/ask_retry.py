@@ -245,7 +245,12 @@ class AskRetries:
 
         answer = partial(resend, attempts, timeout=options.get("timeout"))
         if GUARANTEED in sent:  # see `ask_options`
-            answer = partial(until_answered, answer, is_answered=lambda: call.has_failed_in_method)
+            answer = partial(
+                until_answered,
+                answer,
+                on_delay=self._interceptor.note_delay,
+                failed_in_method=lambda: call.has_failed_in_method,
+            )
         call.task = start_task(self._loop, self._repeat(call, answer), name=f"{method} of {target}")
         self._calls.add(call)
         call.task.add_done_callback(lambda _: self._calls.discard(call))

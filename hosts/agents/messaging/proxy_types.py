@@ -88,6 +88,7 @@ class Interceptor(Protocol):
     is_in_run: Callable[[], bool]
     ChildCall: Callable[..., Any]
     tell_once: Callable[..., bool]
+    note_delay: Callable[..., None]
     ask_once: Callable[..., Any]
     is_recorded_ask: Callable[..., bool]
     ask_options: Callable[..., dict[str, Any]]

@@ -42,12 +42,14 @@ class RunningStep(WaitingStep, Protocol):
     name: str
     call: StepCall
     failures: int
+    delayed_by: str
     scope: StepScope | None
 
 
 class Body(Protocol):
     """The part of `replay.body.Body` that a scope uses."""
 
+    id: str
     history: History
     sequencer: Sequencer
 
@@ -91,10 +93,20 @@ def current_scope() -> StepScope | BodyScope | None:
     return job.scope
 
 
+def note_delay(error: Exception) -> None:
+    """Show why a call is being repeated, as the last error of the running step."""
+    if (step := current_step.get()) is not None:
+        step[1].delayed_by = f"{type(error).__name__}: {error}"
+
+
 async def put_until_answered(put: Put, change: WriteKeywords, request_id: str) -> None:
     """Put jobs or a message under a request ID. See `until_answered`."""
     has_timeout = change.get("timeout") is not None
-    await until_answered(lambda: put({**change, "request_id": request_id}), has_timeout=has_timeout)
+    await until_answered(
+        lambda: put({**change, "request_id": request_id}),
+        has_timeout=has_timeout,
+        on_delay=note_delay,
+    )
 
 
 def _identity(request_id: str, name: str, child: Child) -> int:
@@ -192,17 +204,13 @@ class StepScope:
         id_ = change.get("request_id") or self.request_id(name, identity)
         if stored is None or stored.identity != identity:
             await put_until_answered(put, change, id_)
-            await self._keep_link(name, content, identity)
+            await self.children.keep_link(name, self._link(content)._replace(identity=identity))
         return id_
 
     async def link_ask(self, name: str, content: str) -> None:
         """Record the position and the content of a body's ask."""
         if self.children.link(name) is None:
-            await self._keep_link(name, content, 0)
-
-    async def _keep_link(self, name: str, content: str, identity: int) -> None:
-        link = self._link(content)._replace(identity=identity, path=self.children.paths.get(name))
-        await self.children.journal.keep_step(LINK + name, link.row())
+            await self.children.keep_link(name, self._link(content))
 
     def tell(self, name: str, content: str, tell: Tell) -> None:
         """Send a message, unless an earlier attempt has done so."""
@@ -429,10 +437,10 @@ class BodyScope:
         return _child_id(self.children, _identity(request_id, name, child))
 
     def request_id(self, name: str) -> str:
-        step_id = self.children and self.children.journal.request_id(name)
-        return f"{self._run.at_ms:011x}{digest(f'{step_id}'):015x}"
+        place = f"{self._body.id} {self._run.generation} {name}"
+        return f"{self._run.at_ms:011x}{digest(place):015x}"
 
-    def must_send(self, name: str) -> bool:
+    def begin_send(self, name: str) -> bool:
         """Return whether this execution sends a message now, and note that as its effect."""
         sequencer = self._body.sequencer
         if self.children is None or sequencer.outcome.done() or self._body.is_recorded(name):
@@ -498,7 +506,7 @@ class BodyScope:
             self.children.cancel_awaited(step)
 
     def tell(self, name: str, content: str, tell: Tell) -> None:
-        if self.children is not None and self.must_send(name):
+        if self.children is not None and self.begin_send(name):
             self.children.tell(name, Link(name, content, self._run.retries), tell)
 
 

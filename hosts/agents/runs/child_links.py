@@ -67,6 +67,8 @@ class Link(NamedTuple):
     """With `detached`: a later attempt that awaits the run retries it if it has failed."""
     cancelled_ms: int = 0
     """When the parent cancelled the child, or 0."""
+    started: str = ""
+    """The ID of the unrelated run that an ask has started."""
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""
@@ -85,9 +87,10 @@ def link_write(parent: str, name: str, link: Link) -> commands.Command:
 
 def is_current_child(machine: Machine, parent: KvRecord, child: KvRecord) -> bool:
     """Return whether a child has been open since the present journal of its parent began."""
-    began = max(parent.create_revision, read_run(parent.value).continued_revision)
+    if child.create_revision < parent.create_revision:  # of an earlier run with the parent's ID
+        return False
     is_continuing = machine.kv_get(step_key(parent.key, CONTINUE), STEPS) is not None
-    return child.mod_revision > began and not is_continuing
+    return child.mod_revision > read_run(parent.value).continued_revision and not is_continuing
 
 
 def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:

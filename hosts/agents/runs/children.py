@@ -125,6 +125,10 @@ class Children:
         """Return the stored link with this name."""
         return child_links.link_of(self.journal.reload_step(LINK + name))
 
+    async def keep_link(self, name: str, link: Link) -> None:
+        """Store the link of a job or a message. Raises `Fenced`."""
+        await self.journal.keep_step(LINK + name, link._replace(path=self.paths.get(name)).row())
+
     @cached_property
     def _names(self) -> dict[tuple[str, str], set[str]]:
         """The names of the links by their child and by the step that awaits them."""
@@ -137,7 +141,7 @@ class Children:
 
     # --- operations that outlast their caller -----------------------------------------------------
 
-    def _enqueue(self, name: str, attempt: Callable[[], Awaitable[bool]]) -> asyncio.Task[None]:
+    def enqueue(self, name: str, attempt: Callable[[], Awaitable[bool]]) -> asyncio.Task[None]:
         """Repeat `attempt` until it returns True, after the earlier operations on this link."""
         earlier, carried = self.pending.get(name), tracing.capture()
 
@@ -206,7 +210,7 @@ class Children:
         """
         if link.awaited:
             self._names["step", link.step].add(name)
-        return shield(self._enqueue(name, partial(self._try_start, name, link, call)))
+        return shield(self.enqueue(name, partial(self._try_start, name, link, call)))
 
     def is_resumable(self, link: Link, unless: tuple[str, ...] = ("done",)) -> bool:
         """Return whether the parent was retried since it started a child with another status."""
@@ -218,7 +222,7 @@ class Children:
     def resume(self, name: str, link: Link, call: Child) -> None:
         """Retry a child if it has failed, although the step that started it is not repeated."""
         link = link._replace(retries=self.journal.run.retries)
-        self._enqueue(name, partial(self._try_start, name, link, call))
+        self.enqueue(name, partial(self._try_start, name, link, call))
 
     async def resume_started(self) -> None:
         """Resume the children that no replay reaches: of finished steps and earlier generations."""
@@ -394,7 +398,7 @@ class Children:
             command = link and child_links.cancellation(self._machine, parent, name, link, now_ms)
             return command is None or await self._propose(*command)
 
-        self._enqueue(name, attempt)
+        self.enqueue(name, attempt)
 
     def cancel_awaited(self, step: str) -> None:
         """Cancel the children that a step awaits, including those that are still being started."""
@@ -432,11 +436,12 @@ class Children:
             if isinstance(error := await ended.get(), Unavailable):
                 raise error
             if error is not None:
-                self._context.on_problem(f"run {self.journal.id!r} cannot send a message: {error}")
+                text = f"run {self.journal.id!r} cannot send a message to agent {tell.agent!r}"
+                self._group.failures.failed("messages", text, error)
             return True
 
         if self.link(name) is None:
-            self._enqueue(MESSAGES, attempt)
+            self.enqueue(MESSAGES, attempt)
 
 
 def _is_retried(link: Link) -> bool:

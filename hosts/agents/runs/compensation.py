@@ -104,13 +104,15 @@ def _row(journal: Journal, name: str, value: bytes, error: list[Any] | None) -> 
 def _call(activation: Activation, work: StepRunner, name: str, asked: StepCall | None) -> StepCall:
     journal = work.children.journal
     row = journal.steps[name]
-    if row.error is not None and name not in work.unrecorded:
+    if row.error is not None and name not in work.unstored_results:
         return StepCall(_without_result)
     undo = resolve(activation, row.undo) if asked is None else asked.undo
     if undo is None:
         return StepCall(_missing, (row.undo,))
     fn = resolve(activation, row.fn) if asked is None else asked.fn
-    result = work.unrecorded[name] if row.error else _result(journal.load(row.value), fn, undo)
+    result = (
+        work.unstored_results[name] if row.error else _result(journal.load(row.value), fn, undo)
+    )
     return StepCall(undo, (result,), _retry(row, asked), ATTEMPT_MAX_S)
 
 

@@ -391,7 +391,7 @@ class RunExecution:
         idle_s *= max(1.0, self._replayed_rows / CHEAP_REPLAY_ROWS)
         if self._body is None or self._now() - self._body.sequencer.moved_at < idle_s:
             return None
-        return None if self._work.unrecorded else self.waits_until_ms()
+        return None if self._work.unstored_results else self.waits_until_ms()
 
     def _stop(self) -> None:
         if self._executor is not None:

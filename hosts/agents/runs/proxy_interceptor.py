@@ -21,6 +21,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_scope,
     current_step,
 )
+from quorate.hosts.agents.runs.call_scopes import note_delay as note_delay
 from quorate.hosts.agents.runs.children import Child, Tell
 from quorate.hosts.agents.runs.recorded_ask import RecordedAsk
 from quorate.hosts.agents.runs.result_metadata import read_result
@@ -44,20 +45,22 @@ def _is_foreign(scope: StepScope | BodyScope, to: To) -> bool:
     return scope.children is not None and not scope.children.is_own(to[0])
 
 
-def _lacks_id(options: Named | None) -> bool:
+def _needs_position_id(options: Named | None) -> bool:
     """Return whether each replay of a body would make this call under another request ID."""
     return current_run.get() is not None and "request_id" not in (options or ())
 
 
 def is_recorded_ask(options: Named | None) -> bool:
     """Return whether the journal keeps an ask's result, which its agent forgets after an hour."""
-    return (options or {}).get("delivery") == "exactly_once" and _lacks_id(options)
+    return (options or {}).get("delivery") == "exactly_once" and _needs_position_id(options)
 
 
 def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope | None:
     """Return the scope that records a call, or None if the call is an ordinary one."""
     scope = current_scope()
-    if scope is None or (_is_foreign(scope, to) and not (must_record and _lacks_id(to[3]))):
+    if scope is None or (
+        _is_foreign(scope, to) and not (must_record and _needs_position_id(to[3]))
+    ):
         return None
     return scope if scope.records(label) else None
 
@@ -97,7 +100,7 @@ def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk
         None if the caller must send it as usual.
     """
     calls, agent, method, options = to
-    is_once = _lacks_id(options) if durable else is_recorded_ask(options)
+    is_once = _needs_position_id(options) if durable else is_recorded_ask(options)
     if not is_once or not isinstance(scope := _scope_of(to, "ask", must_record=True), BodyScope):
         return None
     body, known = _parts(to, args, kwargs)
@@ -208,8 +211,10 @@ class ChildCall(Invocation):
             id_ = ""
             if self._probes(scope):
                 probe = partial(self._ask, args)
-                try:  # an unknown method may be an ordinary one, which must not be repeated
-                    return await (until_answered(probe) if self._method else probe())
+                # An unknown method may be an ordinary one, which must not be repeated.
+                repeats = self._method is not None and "timeout" not in options
+                try:
+                    return await (until_answered(probe) if repeats else probe())
                 except RunStarted as started:
                     id_ = _probed_id(started)
             child = self._child(args, id_)

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import RunStarted
 from quorate.core.tasks import shield
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
+from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.model.envelope import decode_call
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.agents.messaging.invocation import To
     from quorate.hosts.agents.runs.call_scopes import BodyScope, StepScope
+    from quorate.hosts.agents.runs.children import Children
 
 
 class RecordedAsk:
-    """Implements `AskHandle`.
+    """Implements `AskHandle`. The run neither ends nor is undone before the ask is answered.
 
     Args:
         scope: The calls of the body.
@@ -35,12 +39,34 @@ class RecordedAsk:
         self._calls, self.target, self.method, self._options = to
         self._name, self._content, self._body, self._known = name, content, body, known
         self.is_stoppable = is_stoppable(self._options or {}, known)
-        # The body may end without waiting, before the step has started.
-        self._sent = self._send() if scope.must_send(name) else None
+        self._sent: AskHandle | None = None
         self.future = scope.start_task(self._result(scope))
+        # The body may end without waiting, before the step has started.
+        if scope.children and not scope.children.link(name) and scope.begin_send(name):
+            self._send(scope.children)
 
-    def _send(self) -> AskHandle:
-        return self._calls.ask(self.target, self.method, *decode_call(self._body), self._options)
+    def _send(self, children: Children) -> AskHandle:
+        """Send the ask, and store its link once it is answered."""
+        arguments = decode_call(self._body)
+        sent = self._sent = self._calls.ask(self.target, self.method, *arguments, self._options)
+        journal, failures = children.journal, children.activation.host.context.group.failures
+
+        async def settle() -> bool:
+            assert sent.future is not None
+            await asyncio.wait([sent.future])
+            link = Link(self._name, self._content, journal.run.retries)
+            if isinstance(error := sent.future.exception(), RunStarted):
+                link = link._replace(started=error.run)
+            elif error and self.future.cancelled() and not self.is_stoppable:
+                text = f"ask {self.method} of run {journal.id!r}, which nobody awaited, failed"
+                failures.failed("messages", text, error)
+            await children.keep_link(self._name, link)
+            return True
+
+        # If this execution stops, the next one sends the ask again.
+        settled = children.enqueue(self._name, settle)
+        settled.add_done_callback(lambda _: sent.cancel(), context=Context())
+        return sent
 
     async def _result(self, scope: BodyScope) -> Any:
         answer = await scope.record(self._name, self._answer)
@@ -52,8 +78,9 @@ class RecordedAsk:
         return signature.made(answer["result"]) if signature else answer["result"]
 
     async def _answer(self, step: StepScope) -> dict[str, Any]:
-        sent = self._sent = self._sent or self._send()
-        await step.link_ask(self._name, self._content)
+        if (link := step.children.link(self._name)) and link.started:
+            return {"run": link.started}
+        sent = self._sent or self._send(step.children)
         assert sent.future is not None
         try:
             return {"result": await shield(sent.future)}

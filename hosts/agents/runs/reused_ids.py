@@ -31,8 +31,13 @@ def has_other_arguments(machine: Machine, run: RunRow, body: bytes) -> bool:
     """Return whether a run is known to have been started with other arguments than `body`."""
     if run.generation or not (run.body and body):
         return False
-    stored = loaded(machine, run.body)
-    return stored != body and decode_call(stored) != decode_call(body)  # dicts can be reordered
+    if (stored := loaded(machine, run.body)) == body:
+        return False
+    calls = sorted(map(decode_call, (stored, body)), key=lambda call: len(call[0]))
+    (args, kwargs), (more_args, fewer_kwargs) = calls
+    # One call may pass by position what the other passes by name.
+    moved = [kwargs.pop(name) for name in list(kwargs) if name not in fewer_kwargs]
+    return ([*args, *moved], kwargs) != (list(more_args), fewer_kwargs)
 
 
 async def warn_of_other_arguments(

@@ -68,6 +68,8 @@ class RunningStep:
     """If it only waits for a child run: returns its deadline, or None once it has work again."""
     note = ""
     """The note of its result."""
+    delayed_by = ""
+    """The last error of a call that the present attempt repeats."""
     result: Any = None
     """What its function has returned."""
 
@@ -105,6 +107,7 @@ class RunningStep:
         """Describe it as the current step of its run."""
         attempts = self.attempt_number - (not self.attempt_ms)
         last_error = self.failed[-1][3] if self.failed else None
+        last_error = self.delayed_by[:ATTEMPT_ERROR_CHARS_MAX] or last_error
         return Position(self.name.removeprefix(OWN), attempts, last_error)
 
     def make_row(self, value: bytes, error: list[Any] | None) -> StepRow:
@@ -145,7 +148,7 @@ class StepRunner:
         """Whether a step was started while the agent had suspect work."""
         self.undoing: RunningStep | None = None
         """The undo that is being executed."""
-        self.unrecorded: dict[str, Any] = {}
+        self.unstored_results: dict[str, Any] = {}
         """The results that could not be stored, by step. Their undos need them."""
 
     def may_start(self, wake: Callable[[], object] | None = None) -> bool:
@@ -262,7 +265,7 @@ class StepRunner:
 
     def _on_failed(self, job: RunningStep, error: BaseException) -> None:
         if job.has_returned and job.call.undo is not None:
-            self.unrecorded[job.name] = job.result
+            self.unstored_results[job.name] = job.result
         if job.name.startswith(UNDO) and not job.call.is_internal:  # a child logs its own undos
             self._context.group.failures.failed("undos", f"{self.describe(job)} failed", error)
 
@@ -345,7 +348,7 @@ class StepRunner:
                 self._journal.admit_large(name, len(data))
             return data
         finally:
-            voice.over, job.in_thread, job.scope = True, False, None
+            voice.over, job.in_thread, job.scope, job.delayed_by = True, False, None, ""
             if stop is None:  # any other attempt has its context to itself
                 _reset(tokens)
 

@@ -153,3 +153,21 @@ def test_a_cancellation_that_counts_as_a_failure_is_noticed(monkeypatch, failure
     monkeypatch.setattr(execution, "_was_cancelled", lambda _: False)
     with pytest.raises(AssertionError):
         run_test(test_a_cancelled_child_is_named_and_is_not_a_failure, failures=failures)
+
+
+async def test_a_job_that_its_handler_has_finished_is_no_dead_letter(caplog):
+    async def finish_and_raise(_):
+        await host.kv.txn(quorate.Then(quorate.finish_job("q", quorate.request_id.get())))
+        raise ValueError("afterwards")
+
+    caplog.set_level(logging.INFO, "quorate.failures")
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        queue = host.queue("q", retry=1)
+        worker = asyncio.create_task(queue.work(finish_and_raise))
+        await (await queue.put(1))
+        await sleep(3)
+        worker.cancel()
+    assert [record.levelname for record in caplog.records if record.name == "quorate.failures"] == [
+        "INFO"
+    ]

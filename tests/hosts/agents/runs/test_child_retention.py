@@ -98,3 +98,20 @@ async def test_a_run_that_retention_has_begun_to_delete_is_not_retried(monkeypat
         monkeypatch.undo()
         await pause(2 * ROUND_S)
         assert not owners(host) and not host.machine.kv_range(ns=retention.ENDED)
+
+
+def test_runs_that_reuse_each_others_ids_do_not_keep_each_other():
+    async def body(agent, _, ids=("child", "p")):
+        if ids:
+            await quorate.receive("go")
+            await agent.agents.runs.start(agent.me.play(ids[1:]), request_id=ids[0])
+
+    async def scenario():
+        async with family(body) as (_, host, _):
+            await host.runs.set_retention(60)
+            for id_ in ("p", "child"):
+                await host.runs.get(id_).send("go")
+                await pause(EXPIRED_S)
+            assert not owners(host)
+
+    run_scenario(scenario())

@@ -222,6 +222,9 @@ async def outage_delays_the_call(monkeypatch, form, *, in_step=False):
     now, propose, HERE["until"] = asyncio.get_running_loop().time, Group.propose, 0
     monkeypatch.setattr(Group, "propose", lose_the_answer)
     async with family(body) as (_, host, run):
+        await pause(8)
+        if form == "put_many":
+            assert "injected" in (await run.timeline())["last_error"]
         await run
         await pause(15)
         effects = [
@@ -290,3 +293,53 @@ async def test_a_new_epoch_on_the_same_host_does_not_fail_a_put(monkeypatch):
     async with family(body) as (cluster, _, run):
         monkeypatch.setattr(Bindings, "commit", fence_the_link)
         assert await ended(run) == "done" and EVENTS == ["fenced"]
+
+
+@pytest.mark.parametrize("kills", [False, True])
+async def test_an_ask_that_nobody_awaits_is_answered_before_the_run_is_undone(caplog, kills):
+    async def body(agent, _):
+        await agent.agents.start(Stock, "stock", on_conflict="use_existing", hints={"host": "c"})
+        await quorate.step("charge", note, "charge", undo=lambda _: EVENTS.append("refund"))
+        stock_of(agent).ask.fail("bug", 6)
+        stock_of(agent).ask.take()
+        raise ValueError("declined")
+
+    async with family(body) as (cluster, host, run):
+        for other in cluster.hosts.values():
+            other.agents.register(Stock)
+        await pause(3)
+        assert EVENTS == ["charge", "fail"]
+        if kills:
+            await cluster.kill("b")
+        assert await ended(run) == "failed" and EVENTS[-1] == "refund"
+        assert await stock_of(host).taken() == 1
+        assert caplog.text.count("which nobody awaited, failed") == 1
+
+
+@pytest.mark.parametrize("form", ["ask", "awaited ask"])
+async def test_a_retry_does_not_start_the_deleted_run_of_an_ask_again(form):
+    async def body(_, worker):
+        await quorate.step("first", note, "first")
+        await STARTS[form](worker)
+        raise ValueError("declined")
+
+    async with family(body) as (_, host, run):
+        await pause(15)
+        (notice,) = await host.runs.list(status="done")
+        await notice.delete()
+        await run.retry("first")
+        await pause(15)
+        assert EVENTS.count("notice") == 1
+
+
+@pytest.mark.parametrize("form", ASKS)
+async def test_a_retry_from_an_earlier_step_does_not_repeat_an_ask(form):
+    async def body(agent, _):
+        await quorate.step("first", note, "first")
+        return await quorate.step("end", note, (await ASKS[form](agent)).label)
+
+    FAILING["1"] = 1
+    async with family(body) as (_, _, run):
+        assert await ended(run) == "failed"
+        await run.retry("first")
+        assert await run == "1"

@@ -461,6 +461,24 @@ async def test_a_message_to_an_ending_run_is_received_or_refused(stage, /, recei
     assert outcomes == {"refused", "received"}
 
 
+@pytest.mark.runner(1, run=play)
+async def test_a_run_that_goes_on_after_a_late_message_accepts_further_ones(stage, /):
+    async def body(_):
+        return [await quorate.receive("item", timeout=1), await quorate.receive("next")]
+
+    await stage.start(body, wait_s=0)
+    for number in range(40):
+        run = await stage.host.runs.start(stage.agent.body())
+        await pause(0.98 + 0.002 * number)
+        try:
+            await run.send("item", 1)
+        except quorate.Refused:
+            continue
+        await pause(0.3)
+        await run.send("next", 2)
+        assert await run == [1, 2]
+
+
 def test_a_run_that_ends_without_its_message_logs_a_warning(caplog):
     async def body(_):
         await quorate.receive("item")

@@ -59,5 +59,6 @@ async def test_a_repeated_start_warns_only_if_its_arguments_differ(caplog, delay
             run = await host.runs.start(call, request_id="r", delay=delay_s)
             await pause(1)
             assert bool(run.describe()["warning"]) == (value != first)
+        await host.runs.start(host.agents.get(Echo, "e").echo(value=first), request_id="r")
         assert await run == first and caplog.text.count("with other arguments") == 1
         assert await run.delete() and not owners(host)
