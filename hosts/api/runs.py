@@ -157,12 +157,14 @@ def _show_runs(body: Any, args: Namespace) -> str:
     for row, run in zip(rows, body["runs"], strict=True):
         row["age"] = None if row["age"] is None else str(timedelta(seconds=row["age"]))
         row["error"] = next((run[name] for name in reasons if run.get(name)), None)
+        if row["error"] == run.get("error") and run.get("error_type"):
+            row["error"] = f"{run['error_type']}: {run['error']}"
     return _show_page(body | {"runs": rows}, "runs", args.order)
 
 
 class ListRuns(Struct):
     pattern: Annotated[str, "Only IDs that match; * matches any string"] = "*"
-    status: Annotated[Literal["", Status], "Only runs with this status"] = ""
+    status: Annotated[Literal["", "open", Status], "Only runs with this status"] = ""
     agent: Agent = ""
     since: Since = None
     until: Until = None

@@ -6,6 +6,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import combinations, pairwise
+from operator import attrgetter
 
 from quorate.chaos.virtual.programs.faults import Fault
 from quorate.chaos.virtual.programs.history import (
@@ -291,6 +292,11 @@ def _repeats(history: History) -> Iterator[str]:
 def _was_handled(history: History, failure: Result) -> bool:
     """Whether the body caught an error and then finished another step. If it raised an error of
     its own right away, the caught one may count as the failure that ended the run."""
+    if history.cancel_tick and any(isinstance(n, RealIo) for n in walk(history.program.body)):
+        # The cancellation can reach the last execution while it repeats the I/O of its handler.
+        site = attrgetter("era", "round", "label")
+        if [other for other in history.results if site(other) == site(failure)][-1].handled is None:
+            return False
     return failure.handled is not None and any(
         history.attempt_of(one.token).tick > failure.handled
         for one in history.results

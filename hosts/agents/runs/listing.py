@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
 Order = Literal["id", "newest"]
+STATUS_GROUPS: Final = {"": STATUSES, "open": ("waiting", "running", "suspended")}
 FIELD_NAMES: Final = (
     "id agent method status started changed error suspended not_undone steps key queued error_type"
     " parent children warning age step attempts last_error"
@@ -62,8 +63,8 @@ class Query(NamedTuple):
         """Return the query if it and the cursor are valid. Raises `UsageError`."""
         for name, text in (("pattern=", self.pattern), ("agent=", self.agent)):
             check_text(text, name)
-        if self.status not in ("", *STATUSES):
-            raise UsageError(f"status={self.status!r}: use one of {', '.join(STATUSES)}")
+        if self.status not in (*STATUS_GROUPS, *STATUSES):
+            raise UsageError(f"status={self.status!r}: use one of {', '.join(STATUSES)}, or open")
         if self.order not in ("id", "newest"):
             raise UsageError(f"order={self.order!r:.60}: use id or newest")
         _check_time("since", self.since)
@@ -81,7 +82,7 @@ class Query(NamedTuple):
             return time.from_wall_ms(math.ceil(wall_ms))
 
         return Filter(
-            (self.status,) if self.status else STATUSES,
+            STATUS_GROUPS.get(self.status, (self.status,)),
             self.agent,
             cluster_ms(self.since, 0),
             cluster_ms(self.until, END_MS),
@@ -185,7 +186,7 @@ class Listing:
         if not self._query.status:
             return run
         waits = due_of(machine, id_, run) > self._group.time.now_ms()
-        return run if status_of(run, waits=waits) == self._query.status else None
+        return run if status_of(run, waits=waits) in wanted.statuses else None
 
 
 async def describe_all(

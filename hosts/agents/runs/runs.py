@@ -437,7 +437,7 @@ class Runs(PublicApi):
         Args:
             pattern: Only IDs that match this shell-style pattern.
             status: Only runs that are `waiting`, `running`, `suspended`, `done`, `failed` or
-                `cancelled`. By default, all runs.
+                `cancelled`. `open` selects the first three. By default, all runs.
             agent: Only the runs of the agent with this name.
             since: Only runs that were started at or after this Unix timestamp.
             until: Only runs that were started before this Unix timestamp.

@@ -237,6 +237,7 @@ class StepRunner:
             except BaseException as error:
                 self._check_here()
                 if not job.wanted and not job.has_returned:
+                    await self._report_cancelled(job)
                     break
                 if task.cancelling():  # reliable, because no user code runs in this task
                     raise asyncio.CancelledError from error
@@ -262,6 +263,15 @@ class StepRunner:
                 break
             return await self.keep(job, job.make_row(value, failure))
         return None
+
+    async def _report_cancelled(self, job: RunningStep) -> None:
+        """Report a cancelled attempt whose effect, if it had one, no undo will take back."""
+        if job.call.undo and job.attempt_ms and not (job.abandoned or self._is_own(job)):
+            self._context.on_problem(
+                f"{self.describe(job)} was cancelled while it ran, so it is not undone: check "
+                f"whether request {self._journal.request_id(job.name)!r} had an effect"
+            )
+            await self.keep_interruption(job, "its step was cancelled")
 
     def _on_failed(self, job: RunningStep, error: BaseException) -> None:
         if job.has_returned and job.call.undo is not None:

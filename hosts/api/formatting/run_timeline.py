@@ -10,6 +10,7 @@ from quorate.hosts.api.formatting.escaping import line, lines
 from quorate.hosts.api.formatting.tables import table
 
 RESULT_CHARS_MAX: Final = 80
+TRACEBACKS_MAX: Final = 3
 
 
 def show(run: Mapping[str, Any]) -> str:
@@ -38,6 +39,10 @@ def show(run: Mapping[str, Any]) -> str:
     if len(run["entries"]) < run["total"]:
         shown = f"{len(run['entries'])} of {run['total']} entries from offset {run['offset']}"
         parts.append(f"{shown}; choose others with --offset")
+    # The run's own traceback covers only the step that has ended it.
+    troubled = [entry for entry in run["entries"] if entry["kind"] == "undo" or not entry["ended"]]
+    for entry in [entry for entry in troubled if entry["traceback"]][-TRACEBACKS_MAX:]:
+        parts.append(lines(f"{entry['kind']} {entry['name']}:\n{entry['traceback'].rstrip()}"))
     if run["status"] == "done":
         parts.append(line(f"result: {_value(run['answer'], run['answer_cut'])}"))
     if run["suspended"] or run["error"]:

@@ -38,6 +38,11 @@ class Saga(quorate.Agent):
         await quorate.sleep(wait_s)
         raise ValueError("no stock")
 
+    @quorate.durable
+    async def charge(self, seconds):
+        await quorate.step("charge", sleep, seconds, undo=disconnect)
+        await quorate.receive("go")
+
 
 def total(cluster, kind):
     return sum(host.statistics()["failed"][f"{kind}_total"] for host in cluster.hosts.values())
@@ -171,3 +176,31 @@ async def test_a_job_that_its_handler_has_finished_is_no_dead_letter(caplog):
     assert [record.levelname for record in caplog.records if record.name == "quorate.failures"] == [
         "INFO"
     ]
+
+
+@pytest.mark.parametrize(("seconds", "status"), [(0, "done"), (60, "interrupted")])
+async def test_a_step_that_is_cancelled_before_it_can_be_undone_is_reported(
+    caplog, seconds, status
+):
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        run = await host.runs.start(host.agents.get(Saga, "saga").charge(seconds))
+        await sleep(2)
+        await run.cancel()
+        await sleep(5)
+        entry = (await run.timeline())["entries"][0]
+        assert (run.status, entry["name"], entry["status"]) == ("cancelled", "charge", status)
+        assert caplog.text.count("so it is not undone") == bool(seconds)
+        UNDONE.clear()
+
+
+async def test_open_runs_are_listed_together_and_a_failing_step_shows_its_traceback():
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        await start_stuck(host)
+        await host.runs.get("slow").cancel()
+        await sleep(70)
+        statuses = {run.id: run.status for run in await host.runs.list(status="open")}
+        assert statuses == {"failing": "running", "hanging": "running", "misspelt": "waiting"}
+        text = run_timeline.show(await host.runs.get("failing").timeline())
+        assert "step charge:\nTraceback" in text
