@@ -247,10 +247,10 @@ class RunExecution:
         await executor.finish(undoes=outcome.answer is None or journal.run.cancelled)
         if not outcome.mismatch and (warning := body.sequencer.marks.get(WARNING)):
             await executor.write_mark(WARNING, warning)  # no new work has followed it
-        await self._work.pieces.wait_kept()
+        await self._work.pieces.close()
         await self._work.children.wait_kept()
         if self._events is not None:
-            await self._events.wait_kept()
+            await self._events.close()
         return body, outcome
 
     def _open_events(self, context: Context) -> EventChannel:

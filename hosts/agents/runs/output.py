@@ -3,7 +3,7 @@
 Invariants: readers see only committed items, so a cursor is valid on every host, even after the
 writer dies. A retried step does not repeat items: as long as it emits the same items, they stay.
 Once it emits a different one, all its earlier items are retracted first. A step's items are
-committed before its result.
+committed before its result. Merging rows changes neither the items nor their numbers.
 """
 
 from __future__ import annotations
@@ -16,26 +16,35 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.machine import commands
 from quorate.core.tasks import shield, start_task
 from quorate.hosts.agents.runs.rows import (
     OWN,
     PIECES,
+    WRITES_AT_ONCE,
     Piece,
+    compressed,
     events_key,
     pieces_key,
     read_events,
     read_pieces,
+    stamped,
 )
 from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
+    from quorate.core.machine.records import KvRecord
     from quorate.hosts.agents.runs.journal import Journal
 
 GATHER_S: Final = 0.04
 """After a write, items are batched for this long."""
 ROW_BYTES: Final = 32 * 1024
 """With this many bytes pending, a step waits until they are committed."""
+MERGED_BYTES_MAX: Final = 64 * 1024
+"""The size of the items in a merged row, before compression."""
+SAVED_BYTES_MIN: Final = 256
+"""A merge that saves less is not worth a write."""
 PIECE_OVERHEAD_BYTES: Final = 8
 RUN_BYTES_MAX: Final = 16 * 1024 * 1024
 
@@ -52,8 +61,14 @@ def speaker_prefix(generation: int) -> str:
 class RunOutput:
     """The emitted items of one run on this host."""
 
+    _separator = "*"
+    _key = staticmethod(pieces_key)
+    _read = staticmethod(read_pieces)
+
     def __init__(self, machine: Machine, journal: Journal) -> None:
-        self._journal = journal
+        self._machine, self._journal = machine, journal
+        self._merged = self._new_rows = 0
+        """The last item whose row is final, and the rows that were written since the last merge."""
         self.prefix = speaker_prefix(journal.run.generation)
         self._standing: list[tuple[str, bytes]] = []
         """(step, item) for every item that has not been retracted."""
@@ -63,16 +78,19 @@ class RunOutput:
         self._waiting: deque[tuple[str, Piece]] = deque()
         self._writer: asyncio.Task[None] | None = None
         self._write: asyncio.Task[None] | None = None
-        for last, step, pieces in self._stored(machine):
+        for last, step, pieces in map(self._read, self._records()):
             self._kept = last
             for piece in pieces:
                 self._note(step, piece)
 
-    def _stored(self, machine: Machine) -> Iterator[tuple[int, str, list[Piece]]]:
-        return map(read_pieces, machine.kv_rows(f"{self._journal.id}*", PIECES))
+    def _records(self) -> Iterator[KvRecord]:
+        """Yield the rows that are not final."""
+        id_ = self._journal.id
+        start = self._key(id_, self._merged + 1)
+        return self._machine.kv_rows(id_ + self._separator, PIECES, start=start)
 
-    def _row(self, last: int, step: str, pieces: list[Piece]) -> tuple[str, bytes]:
-        return pieces_key(self._journal.id, last), codec.dumps([step, pieces])
+    def _row(self, step: str, pieces: list[Piece] | bytes) -> bytes:
+        return codec.dumps([step, pieces])
 
     def of(self, step: str) -> list[bytes]:
         """Return the step's items that have not been retracted."""
@@ -135,6 +153,8 @@ class RunOutput:
             await asyncio.sleep(GATHER_S)
 
     async def _write_row(self) -> None:
+        if self._new_rows >= WRITES_AT_ONCE - 1:
+            await self._merge()
         step, size_bytes = self._waiting[0][0], 0
         row: list[Piece] = []
         for name, piece in self._waiting:
@@ -142,11 +162,55 @@ class RunOutput:
                 break
             row.append(piece)
             size_bytes += _size_bytes(piece)
-        await self._journal.keep(PIECES, *self._row(self._kept + len(row), step, row))
+        key = self._key(self._journal.id, self._kept + len(row))
+        await self._journal.keep(PIECES, key, self._row(step, row))
+        self._new_rows += 1
         self._kept += len(row)
         self._waiting_bytes -= size_bytes
         for _ in row:
             self._waiting.popleft()
+
+    async def close(self) -> None:
+        """Commit all items, and merge their rows. Raises `Fenced`."""
+        await self.wait_kept()
+        if self._kept:
+            await self._merge()
+
+    async def _merge(self) -> None:
+        """Merge the consecutive rows of each step, because a row is much larger than a token."""
+        self._new_rows = size_bytes = 0
+        step, records, pieces = "", list["KvRecord"](), list[Piece]()
+        for record in list(self._records()):
+            last, speaker, more = self._read(record)
+            if last > self._kept:  # the run's next host may still repeat that write
+                break
+            more_bytes = sum(map(_size_bytes, more))
+            is_full = len(records) >= WRITES_AT_ONCE or size_bytes + more_bytes > MERGED_BYTES_MAX
+            if speaker != step or is_full:
+                await self._rewrite(records, step, pieces)
+                self._merged, step, records, pieces = last - len(more), speaker, [], []
+                size_bytes = 0
+            records.append(record)
+            pieces += more
+            size_bytes += more_bytes
+        await self._rewrite(records, step, pieces)
+
+    async def _rewrite(self, records: list[KvRecord], step: str, pieces: list[Piece]) -> None:
+        """Try once to replace rows by one. A fenced commit would leave a tombstone for each."""
+        if not 0 < sum(map(_size_bytes, pieces)) <= MERGED_BYTES_MAX:
+            return
+        may_compress = self._machine.command_version >= commands.COMPRESSED_ITEMS_VERSION
+        data = stamped(self._row(step, compressed(pieces) if may_compress else pieces))
+        saved_bytes = sum(len(row.key) + len(row.value) for row in records) - len(data)
+        if saved_bytes >= SAVED_BYTES_MIN:
+            # A merge by another host that reaches beyond these rows changes the first or the last.
+            ends = records[0], records[-1]
+            same = [
+                commands.compare(end.key, "mod", "=", end.mod_revision, ns=PIECES) for end in ends
+            ]
+            writes = [commands.delete(row.key, PIECES) for row in records[:-1]]
+            writes.append(commands.put(records[-1].key, data, ns=PIECES))
+            await self._journal.transact(same, writes, len(data))
 
     def stop(self) -> None:
         """Stop writing items."""
@@ -163,15 +227,16 @@ class EventChannel(RunOutput):
     the run outside its body.
     """
 
+    _separator = "*!"
+    _key = staticmethod(events_key)
+    _read = staticmethod(read_events)
+
     def __init__(self, machine: Machine, journal: Journal, context: Context) -> None:
         super().__init__(machine, journal)
         self._context = context
 
-    def _stored(self, machine: Machine) -> Iterator[tuple[int, str, list[Piece]]]:
-        return map(read_events, machine.kv_rows(f"{self._journal.id}*!", PIECES))
-
-    def _row(self, last: int, step: str, pieces: list[Piece]) -> tuple[str, bytes]:
-        return events_key(self._journal.id, last), codec.dumps([step, [], pieces])
+    def _row(self, step: str, pieces: list[Piece] | bytes) -> bytes:
+        return codec.dumps([step, [], pieces])
 
     async def add(self, step: str, piece: bytes) -> None:
         self._queue(step, piece)
