@@ -17,7 +17,8 @@ Sample = tuple[str, Labels, float]
 
 LABELS: Final = {
     **dict.fromkeys(("peers", "links", "followers", "absent_s"), "peer"),
-    **{f"{thing}s": thing for thing in ("table", "queue", "pool", "cache", "line")},
+    **{f"{thing}s": thing for thing in ("table", "queue", "pool", "cache", "line", "model")},
+    "tokens_total": "kind",
     **{f"{thing}_bytes": thing for thing in ("file", "feature", "namespace")},
 }
 """Dictionaries keyed by instance rather than by field. The key becomes a label of this name."""

@@ -30,6 +30,7 @@ from quorate.core.errors import (
     Refused,
     UsageError,
 )
+from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
@@ -134,6 +135,8 @@ class Chat(Agent):
     """The maximum number of model requests for one answer."""
     budget: ClassVar[str | Mapping[str, Any] | None] = None
     """A rate limit on tokens: its name, or a dictionary of the arguments of `host.limit`."""
+    retry: ClassVar[Retry | int | Mapping[str, Any]] = durable_backend.TRIES
+    """The policy for model requests: a `Retry`, a dictionary of its arguments, or the attempts."""
     deps_type: ClassVar[Any] = None
     """The type as which tools get the `deps` of a question. By default they get plain values."""
 
@@ -290,7 +293,7 @@ class Chat(Agent):
         context = await self._context(conversation, chars, settings, shortener)
         result = await durable_backend.DurableAgent(
             agent,
-            durable_backend.TRIES,
+            settings.retry,
             stream=True,
             budget=settings.budget,
             gate=gate,

@@ -124,9 +124,8 @@ class Shortener(AbstractCapability[Any]):
             instructions=SUMMARISE.format(min(wanted, chars_max or wanted)),
             model_settings=model_settings,
         )
-        result = await durable_backend.durable(writer, budget=settings.budget).run(
-            text, usage=usage
-        )
+        agent = durable_backend.durable(writer, retry=settings.retry, budget=settings.budget)
+        result = await agent.run(text, usage=usage)
         self.usage.incr(usage)
         return result.output[:chars_max]
 

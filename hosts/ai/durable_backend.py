@@ -20,22 +20,30 @@ from typing import Any, Final, Protocol, TypeVar
 from pydantic_ai import RunContext
 from pydantic_ai import durable_exec as engine
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
-from pydantic_ai.exceptions import ModelEmptyResponseError, ModelHTTPError, UserError
+from pydantic_ai.exceptions import (
+    ModelEmptyResponseError,
+    ModelHTTPError,
+    ModelQuotaExceededError,
+    UserError,
+)
 from pydantic_ai.messages import (
     AgentStreamEvent,
+    ModelResponse,
     PartDeltaEvent,
     PartStartEvent,
     TextPart,
     TextPartDelta,
     ToolCallPart,
 )
-from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.toolsets import FunctionToolset
 
 from quorate.core.errors import StepsChanged, UsageError
 from quorate.core.group.guards.limit import Limit
-from quorate.core.retry import Retry, retry_of
+from quorate.core.retry import Retry, group_members, retry_of
+from quorate.hosts.agents.runs.call_scopes import current_step
+from quorate.hosts.agents.runs.step_gate import step_owner
 from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
 from quorate.hosts.ai.budget import guess, within
 from quorate.hosts.ai.private_api import (
@@ -43,13 +51,16 @@ from quorate.hosts.ai.private_api import (
     unwrap_tool_call_result,
     wrap_tool_call_result,
 )
+from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_TRANSIENT
 from quorate.hosts.ai.stream_errors import is_too_large, models_in, whole
+from quorate.hosts.ai.stream_timeout import StreamTimeout, current_timeout
 from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library
 from quorate.hosts.model.durable import fitting_id
 
 D = TypeVar("D")
 R = TypeVar("R")
-TRIES: Final = Retry(4, delay=0.5)
+TRIES: Final = Retry(12, delay=0.5, delay_max=20)
+"""Its waits add up to between 66 and 132 seconds."""
 PASSING_STATUSES: Final = (408, 409, 429)
 """HTTP statuses that are retried, in addition to 500 and above."""
 RETRY_AFTER_MAX_S: Final = 60.0
@@ -85,8 +96,9 @@ class _Place:
     budget: Limit | None = None
     tokens: int = 0
     """The estimated tokens of the next request."""
-    model: Model | None = None
-    """The model of the next request."""
+    request: ModelRequestContext | None = None
+    """The next request."""
+    sees_events: bool = False
     observer: Observer | None = None
     call: ToolCallPart | None = None
 
@@ -103,6 +115,13 @@ class _Place:
         if self.observer is None or self.call is None:
             return body
         return partial(self.observer.run_tool, self.call, body)
+
+    async def streamed(self, body: Callable[[], Awaitable[object]]) -> object:
+        """Make one attempt of a streamed request, which fails if it is cut off or falls silent."""
+        assert self.request is not None
+        if self.sees_events:
+            body = partial(StreamTimeout(self.request).run, body)
+        return await whole(self.request.model, body)
 
 
 _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
@@ -166,9 +185,11 @@ class _Again(Exception):
     """Marks a failed attempt that should be retried."""
 
 
-def _may_pass(error: Exception) -> bool:
-    if is_too_large(error):
+def _may_pass(error: BaseException) -> bool:
+    if is_too_large(error) or isinstance(error, ModelQuotaExceededError):
         return False
+    if members := group_members(error):  # of a FallbackModel
+        return any(map(_may_pass, members))
     if isinstance(error, ModelEmptyResponseError):  # a stream that ended before its first event
         return True
     if isinstance(error, ModelHTTPError) and 400 <= error.status_code < 500:
@@ -193,27 +214,27 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
         place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
         if isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming:
-            body = partial(whole, place.model, body)
+            body = partial(place.streamed, body)
         # Charge inside the step, so that a replay takes no tokens.
         if asks and place.budget is not None:
             body = partial(within, place.budget, place.tokens, body)
         if what == "call":
             body = place.observed(body)
-        left = config.tries
 
         async def attempt() -> object:
-            nonlocal left
-            left -= 1
             if asks and place.observer is not None:
                 place.observer.on_request()
             try:
                 return await body()
             except Exception as error:
-                if not (left and isinstance(error, config.on) and _may_pass(error)):
+                may_pass = vars(error)[IS_TRANSIENT] = _may_pass(error)
+                running = current_step.get()  # its count includes the attempts of other hosts
+                is_last = running is None or running[1].failures + 1 >= config.tries
+                if is_last or not (may_pass and isinstance(error, config.on)):
                     raise
                 asked_s = engine.model_error_retry_after(error, maximum=RETRY_AFTER_MAX_S)
                 await asyncio.sleep(asked_s or 0)
-                raise _Again from error
+                raise _Again(f"{type(error).__name__}: {error}") from error
 
         again = Retry(config.tries, delay=config.delay, delay_max=config.delay_max, on=_Again)
         return await step(_next_step("model" if asks else what), attempt, retry=again)
@@ -222,6 +243,7 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
 async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
     """Emit the model's text, with a blank line between texts that tool calls separate."""
     apart = any(m.kind == "response" and m.run_id == ctx.run_id and m.text for m in ctx.messages)
+    timeout, in_text = current_timeout.get(), False
     async for event in events:
         match event:
             case (
@@ -229,9 +251,11 @@ async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEv
                 | PartDeltaEvent(delta=TextPartDelta(content_delta=text))
             ) if text:
                 await emit(f"\n\n{text}" if apart else text)
-                apart = False
-            case _:
-                pass
+                apart, in_text = False, True
+            case _:  # the start of a part of another kind ends the text
+                in_text = in_text and not isinstance(event, PartStartEvent)
+        if timeout is not None:
+            timeout.restart(in_text=in_text)
 
 
 def _may_lose_headers(request: ModelRequestContext) -> bool:
@@ -295,6 +319,17 @@ class Durability(KeyedDurability):
 
         return toolset.visit_and_replace(durable_leaf)
 
+    def on_response(self, response: ModelResponse) -> None:
+        """Add the tokens of an attempt to the host's metrics."""
+        for attempt in (*(response.failed_attempts or ()), response):
+            if (usage := attempt.usage) is not None and (owner := step_owner.get()) is not None:
+                tokens = owner.host.services.runs.tokens
+                tokens.setdefault(attempt.model_name or "", Counter[str]()).update(
+                    input=usage.input_tokens,
+                    output=usage.output_tokens,
+                    cached=usage.cache_read_tokens,
+                )
+
     def get_default_conversation_id(self, run_id: str) -> str:
         return engine.conversation_id_from_run_id(run_id)
 
@@ -307,7 +342,12 @@ class Durability(KeyedDurability):
         outer = _place.get()
         name = outer.next(f"{call.tool_name}/{call.tool_call_id}").removesuffix("/1")
         with _at(_Place(name, observer=outer.observer, call=call)):
-            return await super().wrap_tool_execute(ctx, call=call, **more)
+            try:
+                return await super().wrap_tool_execute(ctx, call=call, **more)
+            except Exception as error:
+                is_private = call.ui_visibility == "private"
+                vars(error)[FAILED_TOOL] = "a tool" if is_private else f"tool {call.tool_name!r}"
+                raise
 
     async def prepare_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
@@ -317,7 +357,7 @@ class Durability(KeyedDurability):
             key += f"-{request_context.attempt}"
         self.idempotency_key = "" if _may_lose_headers(request_context) else key
         place = _place.get()
-        place.model = request_context.model
+        place.request = request_context
         if place.budget is not None:
             place.tokens = guess(request_context)
         return await super().prepare_model_request(ctx, request_context)
@@ -358,7 +398,9 @@ class DurableAgent(WrapperAgent[D, R]):
         with (
             run.section(self._label) as name,
             engine.replay_scope(),
-            _at(_Place(name, budget=self._budget, observer=self._observer)),
+            _at(
+                _Place(name, budget=self._budget, observer=self._observer, sees_events=self._stream)
+            ),
         ):
             unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")
             key = blake2b(unique.encode(), digest_size=16).hexdigest()
@@ -385,8 +427,8 @@ def durable(
     Args:
         agent: The Pydantic AI agent.
         stream: Whether to emit the model's tokens as the run's stream items (`Run.pieces`).
-        retry: The attempts or the `Retry` policy for transient model errors. Defaults to 4
-            attempts.
+        retry: The attempts or the `Retry` policy for transient model errors. Defaults to 12
+            attempts, which outlast an outage of a minute.
         budget: A rate limit from `host.limit`, to which each request's tokens are charged.
 
     Returns:

@@ -16,6 +16,7 @@ check_framework(
     *("pydantic-ai-slim", "2.82", "2.85", f"{_TOOLSET}:DurableToolsetBase"),
     *(f"{_TOOLSET}:wrap_tool_call_result", f"{_TOOLSET}:unwrap_tool_call_result"),
     *(f"{_CAPABILITY}._model_request_operation", f"{_CAPABILITY}._model_request_stream_operation"),
+    f"{_CAPABILITY}._withdraw_unreturned_response",
 )
 
 import pydantic_ai.durable_exec._toolset as _toolset  # noqa: E402
@@ -24,6 +25,8 @@ from pydantic_ai.durable_exec import BaseDurabilityCapability  # noqa: E402
 DurableToolsetBase = _toolset.DurableToolsetBase
 wrap_tool_call_result = _toolset.wrap_tool_call_result
 unwrap_tool_call_result = _toolset.unwrap_tool_call_result
+HTTP_CLIENT_PATHS = ("client._client", "client._api_client._async_httpx_client")
+"""Where a model has its httpx client: with OpenAI, Anthropic or Groq, and with Google."""
 
 
 class KeyedDurability(BaseDurabilityCapability[Any]):
@@ -32,11 +35,23 @@ class KeyedDurability(BaseDurabilityCapability[Any]):
     idempotency_key = ""
     """The key of the next model request, if it has one."""
 
-    def _model_request_operation(self, params: Any) -> Any:
-        return super()._model_request_operation(self._with_key(params))
+    def on_response(self, response: Any) -> None:
+        """Is called inside the step with the response of each attempt, also a partial one."""
 
-    def _model_request_stream_operation(self, params: Any) -> Any:
-        return super()._model_request_stream_operation(self._with_key(params))
+    async def _model_request_operation(self, params: Any) -> Any:
+        response = await super()._model_request_operation(self._with_key(params))
+        self.on_response(response)
+        return response
+
+    async def _model_request_stream_operation(self, params: Any) -> Any:
+        result = await super()._model_request_stream_operation(self._with_key(params))
+        self.on_response(getattr(result, "response", result))
+        return result
+
+    async def _withdraw_unreturned_response(self, params: Any, response: Any) -> None:
+        if response is not None:
+            self.on_response(response)
+        await super()._withdraw_unreturned_response(params, response)
 
     def _with_key(self, params: Any) -> Any:
         settings = KeyedSettings(params.model_settings or {}, self.idempotency_key)

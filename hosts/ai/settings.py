@@ -20,7 +20,10 @@ from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
 
 from quorate.core.errors import UsageError
 from quorate.core.group.guards.limit import Limit
+from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.ai.durable_backend import TRIES
+from quorate.hosts.ai.public_errors import log
 from quorate.hosts.ai.tools import AgentTools, as_tool
 from quorate.hosts.host import host_of
 
@@ -45,6 +48,7 @@ class Settings:
     when_long: str
     requests_max: int
     budget: Limit | None
+    retry: Retry
 
 
 NAMES: Final = tuple(one.name for one in fields(Settings))
@@ -98,6 +102,16 @@ def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settin
             lambda value: {"name"} <= set(value) <= {"name", "amount", "per"},
         )
         given["budget"] = host_of(chat).limit(**cast(Any, given["budget"]))
+    retry = TRIES if callable(given["retry"]) else given["retry"]  # a subclass's own method
+    try:
+        is_plain = isinstance(given["retry"], Mapping)
+        given["retry"] = Retry(**cast(Any, retry)) if is_plain else retry_of(retry) or Retry(1)
+    except (UsageError, TypeError) as error:
+        problem = f"chat {chat.name!r}: retry is not a valid policy: {error}"
+        if "retry" in (changed or ()):
+            raise UsageError(problem) from error
+        log.warning("%s; the default applies", problem)  # earlier releases left the name free
+        given["retry"] = TRIES
     return Settings(**given)
 
 

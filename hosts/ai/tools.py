@@ -18,6 +18,7 @@ from quorate.core.errors import AgentError, UsageError
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.ai.public_errors import tool_failure
 from quorate.hosts.model.durable import DURABLE, fitting_id, request_id
 from quorate.hosts.model.hooks import OPTIONS
 
@@ -79,7 +80,7 @@ def as_tool(proxy: Any, method: str, function: Callable[..., Any]) -> Tool[Any]:
         try:
             return await getattr(once, method)(*args, **kwargs)
         except AgentError as error:
-            raise ToolFailed(error.text) from error
+            raise ToolFailed(tool_failure(error)) from error
 
     whole = inspect.signature(function)
     vars(call)["__signature__"] = whole.replace(parameters=list(whole.parameters.values())[1:])

@@ -7,6 +7,7 @@ that time only if its row has not changed, so it cannot sleep through a message.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
@@ -97,6 +98,8 @@ class LocalRuns(Deliveries):
         """Runs that could not continue -> (the last backoff, the timer of the next attempt)."""
         self.ended: dict[str, int] = dict.fromkeys(OVER, 0)
         """How many runs have ended on this host, by status."""
+        self.tokens: dict[str, Counter[str]] = {}
+        """The tokens of the model requests of this host's runs, by model and kind."""
         self._group.requests.handle(ACTIVE, self._on_asked)
         self._group.requests.handle(POSITIONS, self._on_positions)
 
@@ -443,4 +446,5 @@ class LocalRuns(Deliveries):
 
     def statistics(self) -> dict[str, Any]:
         ended = {f"{status}_total": self.ended[status] for status in ("done", "failed")}
-        return {**super().statistics(), **ended, "in_memory": len(self._live)}
+        models = {name: {"tokens_total": dict(kinds)} for name, kinds in self.tokens.items()}
+        return {**super().statistics(), **ended, "in_memory": len(self._live), "models": models}

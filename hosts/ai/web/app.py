@@ -44,9 +44,10 @@ from quorate.hosts.admin.problems import status_of
 from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
+from quorate.hosts.ai.public_errors import public_result, public_text
 from quorate.hosts.ai.values import Question
 from quorate.hosts.ai.web.protocol import ChatPost, Content, Decision, Json, Protocol, field_of
-from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, SseId, digest, hash_of, public_text
+from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, SseId, digest, hash_of
 from quorate.hosts.ai.web.writer import Writer
 
 BODY_BYTES_MAX: Final = 16 << 20
@@ -349,12 +350,12 @@ async def _continue_if_tools_ran(chat: Chat, run: Run[Any]) -> bool:
 
 
 def _with_failures(message: ModelMessage) -> ModelMessage:
-    """Mark calls that did not return as failed. Pydantic AI would show them as successful."""
+    """Hide errors' messages, and fail unfinished calls, which Pydantic AI shows as successful."""
     if not isinstance(message, ModelRequest):
         return message
     parts = [
-        replace(part, outcome="failed")
-        if isinstance(part, ToolReturnPart) and part.outcome in ("interrupted", "skipped")
+        replace(part, outcome="failed", content=public_result(part.content))
+        if isinstance(part, ToolReturnPart) and part.outcome in ("interrupted", "skipped", "failed")
         else part
         for part in message.parts
     ]

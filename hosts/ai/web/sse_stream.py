@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from functools import partial
@@ -12,10 +11,11 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Self
 from urllib.parse import quote, unquote
 
-from quorate.core.errors import Cancelled, LimitExceeded, Overloaded, QuorateError, UsageError
+from quorate.core.errors import Cancelled, QuorateError, UsageError
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai import events
 from quorate.hosts.ai.chat import Chat
+from quorate.hosts.ai.public_errors import public_text
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.writer import Writer
 
@@ -23,7 +23,6 @@ KEEPALIVE_S: Final = 15.0
 APPROVAL_POLL_S: Final = 0.2
 MARK_CHARS_MAX: Final = 1000
 END: Final = "end"
-log = logging.getLogger("quorate.ai")
 
 
 def digest(*values: object) -> str:
@@ -56,16 +55,6 @@ class SseId(NamedTuple):
 def hash_of(ask: Approval) -> str:
     """Identify a call. Its ID alone does not, because some models reuse IDs."""
     return digest(ask.call_id, ask.tool, ask.args)
-
-
-def public_text(error: QuorateError) -> str:
-    """Log an error, and return what a user may read: errors can quote tools and providers."""
-    log.warning("a chat request from a browser failed: %r", error)
-    if isinstance(error, LimitExceeded):
-        return "The answer exceeded a limit. The question or the conversation may be too long."
-    if isinstance(error, Overloaded):
-        return "The service is busy. Try again later."
-    return f"The answer failed ({type(error).__name__})."
 
 
 @dataclass

@@ -14,6 +14,7 @@ from pydantic_core import to_jsonable_python
 
 from quorate.hosts.ai import events
 from quorate.hosts.ai.events import ChatEvent
+from quorate.hosts.ai.public_errors import public_result
 from quorate.hosts.ai.values import Approval, Reply
 from quorate.hosts.ai.web.protocol import Json, Protocol
 
@@ -222,7 +223,7 @@ def _call(event: events.ToolCall) -> native.ToolCallPart:
 def _returned(event: events.ToolResult) -> native.ToolReturnPart:
     outcome = event.outcome if event.outcome in ("success", "denied") else "failed"
     return native.ToolReturnPart(
-        event.tool, event.content, event.call_id, outcome=cast(Any, outcome)
+        event.tool, public_result(event.content), event.call_id, outcome=cast(Any, outcome)
     )
 
 

@@ -25,6 +25,7 @@ class Till(quorate.Agent):
 
 class Parrot(Chat):
     model = PARROT
+    retry = 4
     tools = (tools_of(Till, "till:{chat}", "pay"),)
 
 

@@ -11,6 +11,7 @@ from tests.hosts.ai.models import PARROT, pay
 
 class Parrot(Chat):
     model = PARROT
+    retry = 4
     tools = (pay,)
     ask_first = ("pay",)
     when_unapproved = "deny"

@@ -1,0 +1,86 @@
+"""Abandons a model's stream that has fallen silent.
+
+A reasoning model can be silent for many minutes, but not in the middle of its text, so only text
+has a short limit. Providers' clients drop keepalives, so the bytes of the response are watched too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from operator import attrgetter
+from typing import Any, Final
+
+from pydantic_ai.exceptions import ModelTimeoutError
+from pydantic_ai.models import ModelRequestContext
+
+from quorate.hosts.ai.private_api import HTTP_CLIENT_PATHS
+from quorate.hosts.ai.stream_errors import models_in
+
+TEXT_SILENCE_MAX_S: Final = 240.0
+SILENCE_MAX_S: Final = 600.0
+"""The limit outside a text, for a model without a client. Providers' clients default to it."""
+CHECK_S: Final = 1.0
+current_timeout: ContextVar[StreamTimeout | None] = ContextVar("quorate_ai_timeout", default=None)
+
+
+async def _on_response(response: object) -> None:
+    if (timeout := current_timeout.get()) is not None:
+        timeout.response = response
+
+
+class StreamTimeout:
+    """The limit on silence for one attempt of a streamed request."""
+
+    def __init__(self, request: ModelRequestContext) -> None:
+        self._models = list(models_in(request.model))
+        layers = [request.model_settings, *(model.settings for model in self._models)]
+        timeouts: list[Any] = [layer["timeout"] for layer in layers if layer and "timeout" in layer]
+        chosen_s = max((getattr(value, "read", value) or 0 for value in timeouts), default=0)
+        self._text_limit_s: float = chosen_s or TEXT_SILENCE_MAX_S
+        # A client's own timeout lets it retry, and lets a `FallbackModel` try its next model.
+        has_client = any(hasattr(model, "client") for model in self._models)
+        self._other_limit_s: float | None = None if has_client else chosen_s or SILENCE_MAX_S
+        self.response: Any = None
+        """The latest HTTP response."""
+        self.restart(in_text=False)
+
+    def restart(self, *, in_text: bool) -> None:
+        """Begin to wait for the next event."""
+        self._silent_s = 0.0
+        self._limit_s = self._text_limit_s if in_text else self._other_limit_s
+
+    async def run(self, request: Callable[[], Awaitable[object]]) -> object:
+        """Make the request. Raises `ModelTimeoutError` if its stream falls silent."""
+        for model in self._models:
+            for path in HTTP_CLIENT_PATHS:
+                with suppress(AttributeError):
+                    if _on_response not in (
+                        hooks := attrgetter(path)(model).event_hooks["response"]
+                    ):
+                        hooks.append(_on_response)
+        deadline, token = asyncio.timeout(None), current_timeout.set(self)
+        self._check(deadline, -1)
+        try:
+            async with deadline:
+                return await request()
+        except (TimeoutError, asyncio.CancelledError) as error:
+            if not deadline.expired():
+                raise
+            text = f"the stream was silent for {self._limit_s} s; see model_settings['timeout']"
+            raise ModelTimeoutError(self._models[0].model_name, text, phase="read") from error
+        finally:
+            self._timer.cancel()
+            current_timeout.reset(token)
+
+    def _check(self, deadline: asyncio.Timeout, earlier_bytes: int) -> None:
+        """Count checks instead of reading the clock, so that an event loop stall is no silence."""
+        loop = asyncio.get_running_loop()
+        received_bytes = getattr(self.response, "num_bytes_downloaded", 0)
+        self._silent_s = self._silent_s + CHECK_S if received_bytes == earlier_bytes else 0.0
+        if self._limit_s is not None and self._silent_s >= self._limit_s + CHECK_S:
+            deadline.reschedule(loop.time())
+        else:
+            self._timer = loop.call_later(CHECK_S, self._check, deadline, received_bytes)
