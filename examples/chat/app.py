@@ -42,18 +42,26 @@ async def page(request: web.Request) -> web.FileResponse:
 @routes.get("/chats/{chat}")
 async def show(request: web.Request) -> web.Response:
     host, chat = request.app[HOST], chat_of(request)
-    pending, history = await chat.pending(), await chat.history()
+    pending, history = await chat.pending(), await chat.history(newest=True)
     while pending != (now := await chat.pending()):  # an answer finished between the two reads
-        pending, history = now, await chat.history()
+        pending, history = now, await chat.history(newest=True)
     place = await host.agents.whereis(chat.name)
     pid = await host.kv.get(f"pid/{place.host}")
     return web.json_response({"history": history, "pending": pending, "at": [place.host, pid]})
 
 
+@routes.delete("/chats/{chat}/questions")
+async def stop(request: web.Request) -> web.Response:
+    await chat_of(request).interrupt()
+    return web.Response(status=204)
+
+
 @routes.put("/chats/{chat}/questions/{id}")
 async def ask(request: web.Request) -> web.Response:
-    """Submit a question. The request ID makes this idempotent, so the browser can retry."""
-    answer = chat_of(request).say(await request.text())
+    """Ask or edit, or regenerate if there is no text. The request ID lets the browser retry."""
+    chat, text = chat_of(request), await request.text()
+    replaces = int(request.query.get("replaces", 0)) or None
+    answer = chat.say(text, replaces=replaces) if text else chat.regenerate(replaces)
     run = await request.app[HOST].runs.start(answer, request_id=request.match_info["id"])
     return web.json_response(run.id)
 
@@ -77,7 +85,7 @@ async def tokens(request: web.Request) -> web.StreamResponse:
                 await send(token=token, back=back)
             await send(end="")
         except quorate.QuorateError as error:
-            await send(end=str(error))
+            await send(end="" if isinstance(error, quorate.Cancelled) else str(error))
     return response
 
 

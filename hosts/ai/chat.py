@@ -1,17 +1,18 @@
 """A conversation with a model, as an agent.
 
 Each answer is a run. It joins the queue, waits for the answers before it, sends the conversation to
-the model, and appends one event to the log. An answer that ends early leaves only its draft, which
-exists if a tool has started. The next operation that extends the log moves the draft there first.
+the model, and appends one event to the log. An answer that ends early leaves only its draft. The
+next operation that extends the log moves the draft there first.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from itertools import count, islice
+from itertools import count
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import pydantic_ai
@@ -33,15 +34,23 @@ from quorate.core.errors import (
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.steps import StepCall, current_run, patched, step
-from quorate.hosts.ai import durable_backend, files
+from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
+from quorate.hosts.ai import durable_backend, files, partial_answer
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.context_trimming import Shortener
-from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
+from quorate.hosts.ai.conversation import (
+    Conversation,
+    Event,
+    exchange,
+    fitting,
+    messages_of,
+    settings_event,
+)
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
-from quorate.hosts.ai.partial_answer import Draft, has_unknown_outcome
+from quorate.hosts.ai.partial_answer import FAILED, STOPPED, Draft, has_unknown_outcome
+from quorate.hosts.ai.question_ids import RETRIED, key_of, prompt_in, with_run
 from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
@@ -53,18 +62,20 @@ from quorate.hosts.model.hooks import options, shared
 
 LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
+HISTORY_MESSAGES: Final = 1000
 SHOWN_CHARS: Final = 1000
 NO_RUN: Final = "chat.room"
 """Stands among the runs that an answer waits for, if room must be made first."""
+log = logging.getLogger("quorate.ai")
 
 
-def _this_run() -> str:
+def _this_run() -> Steps:
     run = current_run.get()
     if run is None:
         raise UsageError(
             "call say() through the chat's proxy, or from one of the chat's durable methods"
         )
-    return run.id
+    return run
 
 
 def _number(name: str, value: object) -> int:
@@ -213,7 +224,14 @@ class Chat(Agent):
 
     if TYPE_CHECKING:  # the signatures that callers of the proxy see
 
-        def say(self, text: str | Sequence[UserContent], *, deps: Any = None) -> Answer: ...
+        def say(
+            self,
+            text: str | Sequence[UserContent],
+            *,
+            deps: Any = None,
+            replaces: int | str | None = None,
+        ) -> Answer: ...
+        def regenerate(self, question: int | str | None = None, *, deps: Any = None) -> Answer: ...
         async def fork(self, name: str) -> Self: ...
 
     else:
@@ -221,13 +239,15 @@ class Chat(Agent):
         @DurableOptions(own_ids=True, reader_of=reply_reader)
         @options(timeout=CALL_S)
         @durable
-        async def say(self, text: Any, *, deps: Any = None) -> Reply:
+        async def say(self, text: Any, *, deps: Any = None, replaces: Any = None) -> Reply:
             """Ask a question.
 
             Args:
                 text: The user's message: a string, or a list of strings and Pydantic AI's content
                     types, such as `BinaryContent` and `ImageUrl`.
                 deps: A serializable value that tools get as `ctx.deps`, in place of the chat.
+                replaces: To edit a question, its number in `history`. It is removed with all that
+                    follows, and open answers are stopped.
 
             Returns:
                 The answer. Iterate over it with `async for` to stream its tokens, or await it for
@@ -239,8 +259,32 @@ class Chat(Agent):
                     `when_long` is "refuse".
                 WrongType: `deps` does not fit `deps_type`.
                 Overloaded: 100 questions are already pending.
+                NotFound: `replaces` is not a question of the conversation.
             """
-            return await self._answer(text, deps)
+            prompt = files.prompt_of(text)
+            key = None if replaces is None else await self._stop_from(replaces)
+            return await self._answer(prompt, deps, key)
+
+        @DurableOptions(own_ids=True, reader_of=reply_reader)
+        @options(timeout=CALL_S)
+        @durable
+        async def regenerate(self, question: Any = None, *, deps: Any = None) -> Reply:
+            """Ask a question again, and replace its answer and all that follows.
+
+            Args:
+                question: The question's number in `history`. Defaults to the last question.
+                deps: As for `say`. The earlier answer's value is not reused.
+
+            Returns:
+                The new answer, as from `say`. The model may call its tools again.
+
+            Raises:
+                NotFound: The conversation has no such question.
+            """
+            key = await self._stop_from(question)
+            messages = messages_of(await step("question", self._question, key, retry=PATIENT))
+            (message,) = files.attached(messages, await self._transcript.parts(messages))
+            return await self._answer(prompt_in(message).content, deps, key)
 
         @DurableOptions(own_ids=True, gives_agent=True)
         @durable
@@ -258,27 +302,51 @@ class Chat(Agent):
             """
             return await self._fork(name)
 
-    async def _answer(self, text: object, deps: object = None) -> Reply:
-        prompt, usage = files.prompt_of(text), RunUsage()
+    async def _answer(self, prompt: files.Prompt, deps: object, replaces: str | None) -> Reply:
+        """Answer a question in its turn, and keep it in the conversation however that ends."""
+        run, question = _this_run(), ModelRequest([UserPromptPart(prompt)])
         if deps is not None and self.deps_type is not None:
             deps = typed.read(deps, self.deps_type, "deps=")
-        parts = files.parts_of([ModelRequest([UserPromptPart(prompt)])])
+        parts = files.parts_of([question])
         chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
-        conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
+
+        def event_of(messages: list[ModelMessage]) -> Event:
+            messages = with_run(files.detached(messages, parts), run.id, bool(run.retries))
+            return fitting(messages, self._room.exchange_bytes_max)
+
+        draft = Draft(partial(self._transcript.save_draft, run.id), event_of)
+        try:
+            conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
+            if replaces:
+                version = await step("replace", self._remove_from, replaces, retry=PATIENT)
+                replaces = None
+                conversation = await self._transcript.read(version)
+            if parts:
+                await step("files", self._store_parts, parts, retry=PATIENT)
+            return await self._ask_model(prompt, deps, conversation, draft)
+        except BaseException as error:
+            # A question that is too large would make the later ones fail too.
+            has_failed = isinstance(error, Exception) and not isinstance(error, LimitExceeded)
+            if has_failed or run.is_cancelled():
+                texts = (event["text"] for event in run.events().items() if event["kind"] == "text")
+                mark = STOPPED if run.is_cancelled() else FAILED
+                closed = partial(draft.closed, question, "".join(texts), mark)
+                close = partial(self._transcript.close_draft, run.id, closed, replaces)
+                if problem := await in_turn(self._activation, "close draft", close):
+                    log.warning("chat %r did not store an ended answer: %r", self.name, problem)
+            raise
+
+    async def _ask_model(
+        self, prompt: files.Prompt, deps: object, conversation: Conversation, draft: Draft
+    ) -> Reply:
+        chars, event_of, usage = files.chars_of(prompt), draft.event_of, RunUsage()
         settings = settings_of(self, conversation.settings)
         if (body := current_run.get()) is not None and body.retries:
             # The model may be why it failed. Other settings would change the recorded steps.
             latest = settings_of(self, (await self._transcript.read()).settings)
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
-        if parts:
-            await step("files", self._store_parts, parts, retry=PATIENT)
-
-        def event_of(messages: list[ModelMessage]) -> Event:
-            return fitting(files.detached(messages, parts), self._room.exchange_bytes_max)
-
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        draft = Draft(partial(self._transcript.save_draft, _this_run()), event_of)
         reporter = Reporter()
         agent = await agent_of(
             self,
@@ -305,7 +373,9 @@ class Chat(Agent):
         )
         if shortener.note is not None:
             await step("shortened", self._append, shortener.note, retry=PATIENT)
-        await step("keep", self._keep, _this_run(), event_of(result.new_messages()), retry=PATIENT)
+        await step(
+            "keep", self._keep, _this_run().id, event_of(result.new_messages()), retry=PATIENT
+        )
         usage.incr(shortener.usage)
         reply = Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
         reason = result.response.finish_reason
@@ -315,7 +385,7 @@ class Chat(Agent):
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
         """Wait for the earlier answers and for room, and return the conversation at that time."""
         ahead, version = await step(
-            "line up", self._line_up, _this_run(), text[:SHOWN_CHARS], chars, files_bytes
+            "line up", self._line_up, _this_run().id, text[:SHOWN_CHARS], chars, files_bytes
         )
         if ahead and (body := current_run.get()) is not None:
             # It only waits for other runs, so it must not keep the chat on a host that stops.
@@ -377,13 +447,16 @@ class Chat(Agent):
             return [*ahead, NO_RUN], 0
         return ahead, await self._transcript.settle()
 
+    async def _wait_ended(self, run: str) -> None:
+        try:
+            await self._services.all_runs.get(run)
+        except QuorateError:
+            if self._is_open(run):
+                raise
+
     async def _version_behind(self, runs: list[str], files_bytes: int) -> int:
         for run in filter(None, [(await self._transcript.read()).last_run, *runs]):
-            try:
-                await self._services.all_runs.get(run)
-            except QuorateError:
-                if self._is_open(run):
-                    raise
+            await self._wait_ended(run)
         await self._transcript.settle_from_step()
         more, missing = True, 0
 
@@ -468,7 +541,71 @@ class Chat(Agent):
             return False
         if has_unknown_outcome(draft[1]):
             raise Refused("an unfinished tool call may have taken effect: send a new message")
-        return not pending
+        return not pending and bool(partial_answer.started_calls(draft[1]))
+
+    # --- replacing a question ---------------------------------------------------------------------
+
+    def _find(self, conversation: Conversation, question: int | str | None) -> tuple[int, str, int]:
+        if position := conversation.find(question):
+            return position
+        raise NotFound(f"chat {self.name!r} has no question {question!r:.60}: see history()")
+
+    async def _stop_from(self, question: int | str | None) -> str:
+        """Stop the answers to a question and to the later ones, and return the question's key."""
+
+        async def stop() -> str:
+            runs = await self._pending_runs()
+            if matches := [at for at, run in enumerate(runs) if question in (None, key_of(run))]:
+                question_id, runs = runs[matches[-1]], runs[matches[-1] :]
+            else:
+                _, question_id, _ = self._find(await self._transcript.visible(), question)
+            for run in reversed(runs):
+                await self._services.all_runs.get(run).cancel()
+                await self._wait_ended(run)
+            return key_of(question_id)
+
+        return await step("stop", stop, retry=PATIENT)
+
+    async def _question(self, key: str) -> Event:
+        conversation = await self._transcript.visible()
+        return exchange(conversation.messages_for(*self._find(conversation, key)[1:])[:1])
+
+    async def _remove_from(self, key: str) -> int:
+        """Remove a question and all that follows, except calls whose effect nobody knows."""
+        conversation = await self._transcript.read()
+        number, _, place = self._find(conversation, key)
+        version = await self._append({"cut": number - 1})
+        for entry in conversation.entries[place:]:
+            if has_unknown_outcome(entry.event):
+                version = await self._append(partial_answer.only_calls(entry.event))
+        return version
+
+    @shared
+    async def find_question(self, key: str, text: str) -> tuple[str, bool, bool, bool] | None:
+        """Look up a browser's message, for `ChatApp`.
+
+        Args:
+            key: The key of the question, which `say` and `regenerate` take in place of a number.
+            text: The text that the browser shows.
+
+        Returns:
+            The ID of the answer's run, whether the question has this text, whether it is the last
+            question, and whether the run was retried. None if there is no such question.
+
+        Raises:
+            Unavailable: The chat cannot be reached.
+        """
+        line, conversation = await self.pending(), await self._transcript.visible()
+        for run, start in reversed(line):
+            if key_of(run) == key:
+                return run, start == text[:SHOWN_CHARS], run == line[-1].run, False
+        if (position := conversation.find(key)) is None:
+            return None
+        message = conversation.messages_for(*position[1:])[0]
+        stored = files.shown((prompt := prompt_in(message)) and prompt.content)
+        is_last = not line and position == conversation.find(None)
+        is_retried = (message.metadata or {}).get(RETRIED, False)
+        return position[1], text in (stored, stored[:SHOWN_CHARS]), is_last, is_retried
 
     # --- tool approvals ---------------------------------------------------------------------------
 
@@ -533,12 +670,16 @@ class Chat(Agent):
         return await self._transcript.append(event)
 
     @shared
-    async def history(self, *, after: int = 0, limit: int = 1000) -> list[ChatMessage]:
+    async def history(
+        self, *, after: int = 0, limit: int | None = None, newest: bool = False
+    ) -> list[ChatMessage]:
         """Return the messages of the conversation.
 
         Args:
             after: Start after this message number. Messages are numbered from 1.
-            limit: The maximum number of messages.
+            limit: The maximum number of messages. By default it is 1,000, and the chat's host logs
+                a warning if that omits the newest messages.
+            newest: Whether to return the last `limit` messages instead of the first.
 
         Returns:
             The messages, oldest first.
@@ -546,9 +687,15 @@ class Chat(Agent):
         Raises:
             UsageError: `after` or `limit` is not a non-negative integer.
         """
-        after, limit = _number("after", after), _number("limit", limit)
-        messages = (await self._transcript.visible()).history()
-        return list(islice((one for one in messages if one.number > after), limit))
+        after = _number("after", after)
+        size = HISTORY_MESSAGES if limit is None else _number("limit", limit)
+        history = (await self._transcript.visible()).history()
+        messages = [message for message in history if message.number > after]
+        omitted = max(0, len(messages) - size)
+        if omitted and limit is None and not newest:
+            advice = "pass newest=True, or page with after= and limit="
+            log.warning("history() of chat %r omits %d messages: %s", self.name, omitted, advice)
+        return messages[omitted:] if newest else messages[:size]
 
     async def cut(self, after: int) -> None:
         """Remove the end of the conversation.
@@ -561,7 +708,7 @@ class Chat(Agent):
             UsageError: `after` is not a non-negative integer.
         """
         await self._check_quiet()
-        await self._transcript.clear_draft()
+        await self._transcript.settle()
         await self._append({"cut": _number("after", after)})
 
     @shared
@@ -589,7 +736,7 @@ class Chat(Agent):
         """
         await self._check_quiet()
         place = len((await self._transcript.visible()).entries)
-        await self._transcript.clear_draft()
+        await self._transcript.settle()
         for one in entries:
             event, parts = imported(one, place)
             await self._store_parts(parts)

@@ -32,12 +32,13 @@ from pydantic_ai.messages import (
 
 from quorate.core.errors import UsageError
 from quorate.hosts.ai import files
+from quorate.hosts.ai.question_ids import by_question, key_of
 from quorate.hosts.ai.values import ChatMessage, Role
 
 Event = dict[str, Any]
 """{"exchange": JSON} | {"note": text, "covers": entries, "summary": text} | {"cut": number}
 
-An exchange with `"unfinished": True` is replaced by a later one that has all its tool calls."""
+An exchange with `"unfinished": True` is replaced by a later one that `contains` it."""
 SUMMARY_PREFIX: Final = "Our conversation so far, in short: "
 CLIPPED_CHARS: Final = (100_000, 10_000, 1000, 100, 10)
 NO_CUT: Final = 1 << 60
@@ -57,10 +58,16 @@ class Entry(NamedTuple):
     calls: Calls = frozenset()
     files: tuple[files.File, ...] = ()
     size_bytes: int = 0
+    questions: tuple[tuple[int, str], ...] = ()
+    """The index in `lines` and the ID of each question."""
     source: int = 0
     """The number of its event in the log, or 0 if it needs none."""
     kept_count: int = WHOLE
     """How many user and assistant messages of that event a cut has left."""
+
+    def contains(self, draft: Entry) -> bool:
+        """Return whether this has all tool calls of a draft, or its question if it has no call."""
+        return self.calls >= draft.calls if draft.calls else draft.questions[0] in self.questions
 
 
 def exchange(messages: Sequence[ModelMessage]) -> Event:
@@ -134,8 +141,8 @@ def _calls(messages: Sequence[ModelMessage]) -> Calls:
 
 
 def replaces(event: Event, unfinished: Event) -> bool:
-    """Return whether an exchange contains every tool call of an unfinished one."""
-    return _calls(messages_of(event)) >= _calls(messages_of(unfinished))
+    """Return whether an exchange contains an unfinished one."""
+    return entry_of(event, 0).contains(entry_of(unfinished, 0))
 
 
 def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
@@ -158,6 +165,13 @@ def _lines(messages: Sequence[ModelMessage]) -> Iterator[Line]:
                     yield "tool", f"{part.tool_name}({args}) -> {result}"
 
 
+def _questions(messages: Sequence[ModelMessage]) -> Iterator[tuple[int, str]]:
+    index = 0
+    for question_id, group in by_question(messages):
+        yield index, question_id
+        index += len(list(_lines(group)))
+
+
 def entry_of(event: Any, place: int) -> Entry:
     """Convert an event into the entry at position `place`. Raises `UsageError`."""
     match event:
@@ -172,7 +186,8 @@ def entry_of(event: Any, place: int) -> Entry:
                 if isinstance(part, UserPromptPart):
                     chars += files.chars_of(part.content) - len(files.shown(part.content))
             stored, size_bytes = files.references(messages), len(text.encode())
-            return Entry({"exchange": text}, lines, chars, _calls(messages), stored, size_bytes)
+            calls, questions = _calls(messages), tuple(_questions(messages))
+            return Entry({"exchange": text}, lines, chars, calls, stored, size_bytes, questions)
         case {"note": str(note), "covers": int(covers), "summary": str(summary)} if (
             0 <= covers <= place
         ):
@@ -269,7 +284,7 @@ class Conversation:
 
     def _add(self, entry: Entry, *, unfinished: bool) -> None:
         for place, earlier in list(self._unfinished.items()):
-            if earlier.calls and earlier.calls <= entry.calls:
+            if entry.contains(earlier):
                 del self._unfinished[place]
                 self.entries[place] = entry_of(exchange([]), place)  # notes count positions
         if unfinished:
@@ -280,7 +295,7 @@ class Conversation:
         """Return whether a draft or its completed answer is already here."""
         new = entry_of(draft, 0)
         return any(
-            one.event == new.event or (place not in self._unfinished and one.calls >= new.calls)
+            one.event == new.event or (place not in self._unfinished and one.contains(new))
             for place, one in enumerate(self.entries)
         )
 
@@ -301,6 +316,24 @@ class Conversation:
     def history(self) -> Iterator[ChatMessage]:
         lines = (line for entry in self.entries for line in entry.lines)
         return (ChatMessage(number, *line) for number, line in enumerate(lines, self.forgotten + 1))
+
+    def find(self, question: int | str | None) -> tuple[int, str, int] | None:
+        """Find a question by its number or key, or the last one.
+
+        Returns:
+            Its number, its ID and the position of its entry.
+        """
+        number = self.forgotten + 1 + sum(len(entry.lines) for entry in self.entries)
+        for place, entry in reversed(list(enumerate(self.entries))):
+            number -= len(entry.lines)
+            for index, question_id in reversed(entry.questions):
+                if question_id and question in (None, number + index, key_of(question_id)):
+                    return number + index, question_id, place
+        return None
+
+    def messages_for(self, question_id: str, place: int) -> Sequence[ModelMessage]:
+        """Return a question that `find` has found, and its answer."""
+        return dict(by_question(messages_of(self.entries[place].event)))[question_id]
 
     # --- the model's context ----------------------------------------------------------------------
 
@@ -375,7 +408,7 @@ def _no_result(call: ToolCallPart, timestamp: datetime) -> ToolReturnPart:
 def _partial(entry: Entry, kept_count: int) -> Entry:
     """Return the first user and assistant messages of an entry, with their files."""
     prompts = (
-        ModelRequest([part])
+        ModelRequest([part], metadata=message.metadata)
         for message in messages_of(entry.event)
         for part in message.parts
         if isinstance(part, UserPromptPart)

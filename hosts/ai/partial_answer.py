@@ -1,4 +1,4 @@
-"""Records the tool calls of an answer as they happen, in case the answer never completes.
+"""Records the tool calls of an answer as they happen, and its text if it never completes.
 
 The draft is saved from inside the steps of the answer, and is not a step itself. It therefore needs
 no replay after a cancellation, and a replay or `run.retry()` finds the same steps as without it.
@@ -10,6 +10,7 @@ draft has a result, as providers require.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any, Final, Literal, NamedTuple
 
 from pydantic_ai import ApprovalRequired, CallDeferred, ModelRetry, RunContext, ToolReturn
@@ -21,13 +22,15 @@ from pydantic_ai.messages import (
     ModelRequest,
     ModelResponse,
     NativeToolReturnPart,
+    TextPart,
     ToolCallPart,
     ToolReturnPart,
+    UserPromptPart,
 )
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.hosts.ai.conversation import Event, messages_of
-from quorate.hosts.ai.durable_backend import Durability, is_cancelled, tool_result
+from quorate.hosts.ai.conversation import Event, exchange, messages_of
+from quorate.hosts.ai.durable_backend import Durability, tool_result
 from quorate.hosts.ai.toolsets import custom_wrappers
 
 
@@ -44,7 +47,10 @@ UNKNOWN: Final = _Result(
 WITHHELD: Final = _Result(
     "This tool ran to its end, but the answer ended before its result was recorded."
 )
-Save = Callable[[Callable[[], Event], bool], Awaitable[BaseException | None]]
+STOPPED: Final = "[The answer was stopped.]"
+FAILED: Final = "[The answer failed.]"
+REPLACED: Final = "[A replaced answer was interrupted during these tool calls.]"
+Save = Callable[[Callable[[], Event]], Awaitable[BaseException | None]]
 """`Transcript.save_draft`, for this answer's run."""
 
 
@@ -53,7 +59,7 @@ class Draft(AbstractCapability[Any]):
 
     def __init__(self, save: Save, event_of: Callable[[list[ModelMessage]], Event]) -> None:
         self._save = save
-        self._event_of = event_of
+        self.event_of = event_of
         self._messages: list[ModelMessage] = []
         self._results: dict[tuple[int, str], _Result] = {}
         """By the number of the model request and the ID of the call."""
@@ -67,14 +73,22 @@ class Draft(AbstractCapability[Any]):
         self._messages = [one for one in ctx.messages if one.run_id == ctx.run_id]
         self._request = ctx.run_step
 
-    async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
-        try:
-            return await handler()
-        except BaseException:
-            # Tools that ran under an earlier release saved no draft; the replay has rebuilt it.
-            if self._results and is_cancelled():
-                self._save(self._event, False)
-            raise
+    def closed(self, question: ModelRequest, text: str, mark: str, stored: Event | None) -> Event:
+        """Return the exchange of an answer that has ended early.
+
+        Args:
+            text: All text that the answer has streamed.
+            mark: Says how the answer ended.
+            stored: The saved draft. It is preferred, because a replay under new code may differ.
+        """
+        self._messages = self._messages or [question]
+        messages = messages_of(stored or self._event())
+        if isinstance(messages[-1], ModelResponse):  # it has been closed before
+            messages.pop()
+        parts = (part for message in messages for part in message.parts)
+        rest = text[sum(len(part.content) for part in parts if isinstance(part, TextPart)) :]
+        ending = ModelResponse([TextPart(f"{rest}\n\n{mark}" if rest else mark)])
+        return {**self.event_of([*messages, ending]), "unfinished": True}
 
     async def before_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
@@ -107,12 +121,12 @@ class Draft(AbstractCapability[Any]):
         """Save the results as the model gets them, if any tool has run."""
         parts = (part for message in self._messages for part in message.parts)
         if self._results or any(isinstance(part, NativeToolReturnPart) for part in parts):
-            self._save(self._event, True)
+            self._save(self._event)
 
     async def run_tool(self, call: ToolCallPart, body: Callable[[], Awaitable[object]]) -> object:
         """Run the step of a tool, and save the draft before and after it."""
         key = (self._request, call.tool_call_id)
-        if error := await self._save(self._event, True):
+        if error := await self._save(self._event):
             raise error
         recorded = await body()
         try:
@@ -126,7 +140,7 @@ class Draft(AbstractCapability[Any]):
         hidden = self._edits_results and result.outcome != "interrupted"
         self._results[key] = WITHHELD if hidden else result
         # Not awaited: until the step is recorded, a crash repeats the tool.
-        self._save(self._event, True)
+        self._save(self._event)
         return recorded
 
     def _event(self) -> Event:
@@ -139,14 +153,29 @@ class Draft(AbstractCapability[Any]):
                     ToolReturnPart(call.tool_name, content, call.tool_call_id, outcome=outcome)
                 )
             messages.append(ModelRequest(returns, run_id=last.run_id))
-        return {**self._event_of(messages), "unfinished": True}
+        return {**self.event_of(messages), "unfinished": True}
+
+
+def started_calls(draft: Event) -> list[ToolReturnPart | NativeToolReturnPart]:
+    """Return the results of the calls that have started."""
+    parts = (part for message in messages_of(draft) for part in message.parts)
+    results = (part for part in parts if isinstance(part, ToolReturnPart | NativeToolReturnPart))
+    return [part for part in results if part.content != NOT_RUN.content]
 
 
 def has_unknown_outcome(draft: Event) -> bool:
     """Return whether a tool of this draft has started and not returned."""
-    parts = (part for part in messages_of(draft)[-1].parts if isinstance(part, ToolReturnPart))
-    known = (NOT_RUN.content, WITHHELD.content)  # a clipped note counts as unknown
-    return any(part.outcome == "interrupted" and part.content not in known for part in parts)
+    notes = (part.content for part in started_calls(draft) if part.outcome == "interrupted")
+    return any(note != WITHHELD.content for note in notes)  # a clipped note counts as unknown
+
+
+def only_calls(draft: Event) -> Event:
+    """Return an exchange with the tool calls of a draft, and without its question and text."""
+    messages: list[ModelMessage] = [ModelRequest([UserPromptPart(REPLACED)])]
+    for message in messages_of(draft):
+        if parts := [part for part in message.parts if hasattr(part, "tool_call_id")]:
+            messages.append(replace(message, parts=parts))
+    return exchange(messages)
 
 
 def _returned(result: Any) -> _Result:

@@ -26,6 +26,8 @@ BASE: Final = "chat.base"
 """Holds `Conversation.base`, once the log has been compacted."""
 DRAFT: Final = "chat.draft"
 """Holds [run ID, event]."""
+SKIPPED: Final = "chat.skipped"
+"""Holds [runs ahead, event] for each question that was stopped while it waited, in order."""
 PAGE_EVENTS: Final = 20
 PATIENT: Final = Retry(1000, delay_max=1, on=Unavailable)
 """Retries through elections, so that a leader change does not fail an answer."""
@@ -106,9 +108,11 @@ class Transcript:
 
     async def visible(self) -> Conversation:
         """Return the latest conversation, including the draft of an answer that has ended."""
-        draft, conversation = await self._ended_draft(), await self.read()
-        if draft is not None and not conversation.has(draft):
-            conversation.apply(draft)
+        drafts = [await self._ended_draft(), *(await self._skipped())[0]]
+        conversation = await self.read()
+        for draft in drafts:
+            if draft is not None and not conversation.has(draft):
+                conversation.apply(draft)
         return conversation
 
     async def append(self, event: Event) -> int:
@@ -117,25 +121,41 @@ class Transcript:
         return (await log.append(event)).event.number
 
     def save_draft(
-        self, run: str, event_of: Callable[[], Event], overwrite: bool
+        self, run: str, event_of: Callable[[], Event]
     ) -> asyncio.Future[BaseException | None]:
-        """Queue a turn that stores `event_of()` as the draft; see `in_turn` for the result.
+        """Queue a turn that stores `event_of()` as the draft; see `in_turn` for the result."""
+        return in_turn(self._activation, "save draft", lambda: self._put_draft(run, event_of()))
 
-        Without `overwrite`, nothing is stored if those tool calls are stored already.
+    async def _put_draft(self, run: str, event: Event) -> None:
+        await self.clear_draft(event)
+        await self._activation.state.put(DRAFT, [run, event], consistency="strong")
+
+    async def close_draft(
+        self, run: str, event_of: Callable[[Event | None], Event], replaces: str | None
+    ) -> None:
+        """In a turn: store the exchange of an answer that ends early, given its saved draft.
+
+        Nothing is stored if the question that it `replaces` has not been removed yet.
         """
-        state = self._activation.state
+        state, pending = self._activation.state, await self._pending_runs()
+        if run not in pending or (replaces and (await self.visible()).find(replaces)):
+            return
+        draft, skipped = await state.get(DRAFT), await state.get(SKIPPED, default=[])
+        if draft and draft[0] == run:
+            await self._put_draft(run, event_of(draft[1]))
+        elif (ahead := pending[: pending.index(run)]) or skipped:
+            earlier = [item for item in skipped if run not in item[0]]
+            skipped = [*earlier, [ahead, event_of(None)], *skipped[len(earlier) :]]
+            await state.put(SKIPPED, skipped, consistency="strong")
+        else:
+            await self._put_draft(run, event_of(None))
 
-        async def save() -> None:
-            event = event_of()
-            if not overwrite:
-                stored = await state.get(DRAFT)
-                events = [one.event for one in (await self.read()).entries]
-                if any(replaces(one, event) for one in (*events, *(stored or ())[1:])):
-                    return
-            await self.clear_draft(event)
-            await state.put(DRAFT, [run, event], consistency="strong")
-
-        return in_turn(self._activation, "save draft", save)
+    async def _skipped(self) -> tuple[list[Event], list[Any]]:
+        """Return the skipped questions that no open answer precedes, and the other items."""
+        skipped = await self._activation.state.get(SKIPPED, default=[])
+        pending = set(await self._pending_runs() if skipped else ())
+        due = [event for ahead, event in skipped if pending.isdisjoint(ahead)]
+        return due, [item for item in skipped if not pending.isdisjoint(item[0])]
 
     async def clear_draft(self, successor: Event | None = None) -> int | None:
         """In a turn: move the draft to the log, or drop it if `successor` or the log contains it.
@@ -152,8 +172,13 @@ class Transcript:
         return await self.append(draft[1])
 
     async def settle(self) -> int:
-        """In a turn: move the draft of an ended answer to the log, and return the log's version."""
+        """In a turn: move the drafts of ended answers to the log, and return the log's version."""
+        due, waiting = await self._skipped()
         version = await self.clear_draft() if await self._ended_draft() else None
+        for event in due:
+            version = await self.append(event)
+        if due:
+            await self._activation.state.put(SKIPPED, waiting, consistency="strong")
         return version or (await self.read()).version
 
     async def settle_from_step(self) -> int:

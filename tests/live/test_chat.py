@@ -199,6 +199,57 @@ async def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_h
 
 
 @pytest.mark.runner(run=asyncio.run)
+async def test_the_example_stops_regenerates_and_edits_before_and_after_a_reload(tmp_path):
+    from playwright.async_api import expect
+
+    program, (peer, address) = chromium(), free_addresses(2)
+    words = (EXAMPLES / "chat" / "app.py", "a", f"a={peer}", MODEL, address.rpartition(":")[2])
+
+    def listening():
+        return any("http://" in log.read_text() for log in tmp_path.glob("log-*"))
+
+    async def press_buttons(tab, provider, reloads):
+        async def shows(selector, texts):
+            await expect(tab.locator(selector)).to_have_text(texts)
+            if reloads:
+                await tab.reload()
+                await expect(tab.locator(selector)).to_have_text(texts)
+
+        async def press(button, context):
+            count = len(provider.requests) + 1
+            provider.then(f"Answer {count}")
+            await button.click()
+            await shows("#said p", [*context, f"Answer {count}"])
+            messages = provider.requests[-1].body["messages"]
+            assert [part["text"] for one in messages for part in one["content"]] == context
+            assert len(provider.requests) == count
+
+        provider.then("Pick leaves. Dry them.", hold_after=2)
+        await tab.fill("input", "Tea?")
+        await tab.click("text=Send")
+        await shows("#pending p", ["Tea?", "Pick leaves."])
+        await tab.click("#stop")
+        stopped = ["Tea?", "Pick leaves. \n\n[The answer was stopped.]"]
+        await shows("#said p", stopped)
+        await tab.fill("input", "Shorter")
+        for button in ("Send", "Regenerate", "Regenerate"):
+            await press(tab.get_by_text(button).last, [*stopped, "Shorter"])
+        await tab.screenshot(path=tmp_path / "regenerated.png")
+        tab.once("dialog", lambda dialog: dialog.accept("Coffee?"))
+        await press(tab.get_by_text("Edit").first, ["Coffee?"])
+        await expect(tab.locator("#problem")).to_be_empty()
+
+    async with quorate.ai.StandIn() as provider, window(program) as tabs:
+        with running(tmp_path, *words, **provider.environment):
+            await asyncio.to_thread(wait_for, listening, "the server")
+            for chat, reloads in (("work", False), ("travel", True)):
+                tab = await tabs.new_page()
+                await tab.goto(f"http://{address}/?{chat}")
+                await press_buttons(tab, provider, reloads)
+                await tab.close()
+
+
+@pytest.mark.runner(run=asyncio.run)
 async def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, monkeypatch):
     from tests.hosts.ai.requests_support import Advice, is_pair
 

@@ -12,7 +12,7 @@ import asyncio
 from collections import deque
 from collections.abc import Iterator
 from contextvars import Context
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
@@ -79,6 +79,10 @@ class RunOutput:
         if step not in self._speakers:
             return []
         return [piece for name, piece in self._standing if name == step]
+
+    def items(self) -> list[Any]:
+        """Return the decoded items of all steps that have not been retracted."""
+        return [codec.decode_value(piece) for _, piece in self._standing]
 
     def _note(self, step: str, piece: Piece) -> None:
         self._size_bytes += _size_bytes(piece)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from ag_ui import core
 from pydantic_ai import RunCancelled
@@ -54,11 +54,16 @@ class AgUi(Protocol):
         check_count(text.count("\n"), "JSON values")  # strings have their line breaks escaped
         given = AGUIAdapter.build_run_input(text.encode())
         question = [one for one in given.messages if one.role == "user"][-1]
+        # A new run ID alone is no request to regenerate: a client also reconnects with one.
+        props = body.get("forwardedProps")
+        regenerate = isinstance(props, dict) and cast(Json, props).get("regenerate") is True
         return ChatPost(
             question.id,
             content_of(AGUIAdapter.load_messages([question])),
             is_last=index == len(messages) - 1,
             decisions=[_decision(entry) for entry in given.resume or ()],
+            action="regenerate" if regenerate else "ask or edit",
+            request_id=given.run_id,
             shown=[
                 one.model_dump(mode="json", by_alias=True, exclude_none=True)
                 for one in given.messages[: given.messages.index(question) + 1]

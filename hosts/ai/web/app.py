@@ -42,11 +42,14 @@ from quorate.core.errors import (
 )
 from quorate.hosts.admin.problems import status_of
 from quorate.hosts.agents.messaging.proxy import without_start
+from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.ai import files
 from quorate.hosts.ai.chat import Chat
+from quorate.hosts.ai.question_ids import by_question, digest, key_of
 from quorate.hosts.ai.values import Question
 from quorate.hosts.ai.web.protocol import ChatPost, Content, Decision, Json, Protocol, field_of
-from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, SseId, digest, hash_of, public_text
+from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, SseId, hash_of, log, public_text
 from quorate.hosts.ai.web.writer import Writer
 
 BODY_BYTES_MAX: Final = 16 << 20
@@ -57,9 +60,10 @@ CHAT_ID_CHARS_MAX: Final = 100
 ATTEMPTS_MAX: Final = 5
 """The number of attempts for a call to the cluster, which is enough to outlast a failover."""
 STOP_WAIT_S: Final = 10.0
+STALE: Final = "this question has been answered or removed: load the conversation again"
 KEPT: Final = "kept:"
 PENDING: Final = "pending:"
-"""Prefixes of the message IDs that the server hands out. Such a message is never asked again."""
+"""Prefixes of the message IDs that the server hands out."""
 
 
 class ChatApp:
@@ -117,6 +121,7 @@ class ChatApp:
         chat_id = field_of(body, to_snake(field) if to_snake(field) in body else field, str)
         chat = await self._chat(request, chat_id)
         posted = self._parse(body)  # only for a user whom `chat_of` has admitted
+        posted.request_id = request.headers.get("idempotency-key", posted.request_id)
         if last := request.headers.get("last-event-id"):
             return await self._continue(chat, chat_id, last, posted)
         marks = await self._decide(chat, posted.decisions) if posted.decisions else []
@@ -201,28 +206,53 @@ class ChatApp:
         raise NotFound("this conversation has no such answer")
 
     async def _ask(self, request: Request, chat: Chat, posted: ChatPost) -> Run[Any]:
-        if posted.message_id.startswith(PENDING):
-            if posted.regenerate:
-                raise Refused("a reloaded question cannot be asked again: send a new message")
-            id_ = posted.message_id.removeprefix(PENDING)
-            line = [one.run for one in await _pending(chat) or ()]
-            # The first answer may wait for an approval, which the browser must get to see.
-            return await self._own_run(chat, line[0] if id_ in line else id_)
-        if posted.message_id.startswith(KEPT):
-            raise Refused("this question has been answered: send a new message")
-        runs, content = _runs_of(chat), posted.content
+        """Return the run that answers a request. Start one unless the request is a repeat."""
+        runs, content, key = _runs_of(chat), posted.content, _key_of(posted.message_id)
         texts = [one if isinstance(one, str) else one.base64 for one in content]
         name = f"web-{digest(chat.name, posted.message_id, texts)}"
-        attempt = 0
-        if posted.regenerate and (earlier := await runs.list(f"{name}-*")):
-            attempt, run = max((int(run.id.rpartition("-")[2]), run) for run in earlier)
-            if run.status not in ("failed", "cancelled") or await _continue_if_tools_ran(chat, run):
+        is_explicit = posted.action in ("edit", "regenerate")
+        action_id = (posted.request_id or posted.answer_id) if is_explicit else ""
+        prefix = f"{name}-{key}-{digest(posted.action, action_id)}"
+        earlier: list[Run[Any]] = sorted(await runs.list(f"{name}-*"), key=_attempt_of)
+        if earlier and not is_explicit:
+            return earlier[0 if posted.is_last else -1]
+        for run in earlier:
+            if run.status not in OVER or (action_id and run.id.startswith(prefix)):
                 return run
-            attempt += 1
-        text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
+
+        run_id, has_text, is_last, is_retried = await _find_question(chat, key, posted)
+        is_reloaded = posted.message_id.startswith((KEPT, PENDING))
+        is_same = run_id.startswith(name) or (is_reloaded and has_text)
+        if is_reloaded and (not run_id or (is_same and not is_explicit)):
+            return await self._reloaded_answer(chat, posted)
+        current = earlier[-1] if earlier and not run_id else None
+        if is_same:
+            current = next(iter(await runs.list(run_id, agent=chat.name)), None)
+        if current and posted.action == "regenerate":
+            if await _resumes(chat, current, posted, is_retried, run_id.startswith(prefix)):
+                return current
+            if not run_id and current.status == "done":
+                raise Refused(STALE)
+        elif current and (is_last or not run_id):
+            return current
+
         more = {} if self._deps_of is None else {"deps": await _called(self._deps_of, request)}
-        answer = chat.say(text, **more)
-        return await runs.start(answer, request_id=f"{name}-{attempt}", retry=ATTEMPTS_MAX)
+        if is_same and posted.action == "regenerate":  # the browser may lack the question's files
+            answer = chat.regenerate(key, **more)
+        else:
+            text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
+            answer = chat.say(text, replaces=key, **more) if run_id else chat.say(text, **more)
+        attempt = _attempt_of(earlier[-1]) + 1 if earlier else 0
+        return await runs.start(answer, request_id=f"{prefix}-{attempt}", retry=ATTEMPTS_MAX)
+
+    async def _reloaded_answer(self, chat: Chat, posted: ChatPost) -> Run[Any]:
+        """Return the answer to a question that was open when the page was loaded."""
+        if posted.message_id.startswith(KEPT) or posted.action in ("edit", "regenerate"):
+            raise Refused(STALE)
+        id_ = posted.message_id.removeprefix(PENDING)
+        line = [one.run for one in await _pending(chat) or ()]
+        # The first answer may wait for an approval, which the browser must get to see.
+        return await self._own_run(chat, line[0] if id_ in line else id_)
 
     async def _decide(self, chat: Chat, decisions: list[Decision]) -> list[SseId]:
         """Pass on the first decision on each call that still waits."""
@@ -313,7 +343,10 @@ class ChatApp:
         else:
             raise Unavailable("the conversation kept changing; retry the request")
         kept = [one for text in exchanges for one in ModelMessagesTypeAdapter.validate_json(text)]
-        messages = self._protocol.dump([_with_failures(one) for one in kept], KEPT)
+        messages: list[Json] = []
+        for question_id, group in by_question(kept):
+            prefix = f"{KEPT}{key_of(question_id)}:{digest(question_id, len(messages))}-"
+            messages += self._protocol.dump([_with_failures(one) for one in group], prefix)
         return messages + [self._question([one.text], PENDING + one.run) for one in line]
 
 
@@ -331,7 +364,44 @@ async def _pending(chat: Chat) -> list[Question] | None:
         return await proxy.pending()
 
 
-async def _continue_if_tools_ran(chat: Chat, run: Run[Any]) -> bool:
+def _attempt_of(run: Run[Any]) -> int:
+    return int(run.id.rpartition("-")[2])
+
+
+def _key_of(message_id: str) -> str:
+    """Return the key of the question that a browser's message stands for."""
+    if message_id.startswith(KEPT):
+        return message_id.split(":")[1]
+    return key_of(message_id.removeprefix(PENDING))
+
+
+async def _find_question(chat: Chat, key: str, posted: ChatPost) -> tuple[str, bool, bool, bool]:
+    """Return `Chat.find_question`, or an empty run ID if the request replaces no question."""
+    question = None
+    if posted.action != "ask" and await _pending(chat) is not None:
+        with suppress(UsageError):  # a host of an earlier release lacks the method
+            question = await chat.find_question(key, files.shown(posted.content))
+    return question or ("", False, False, False)
+
+
+async def _resumes(
+    chat: Chat, run: Run[Any], posted: ChatPost, is_retried: bool, has_same_body: bool
+) -> bool:
+    """Return whether a request to regenerate gets this run, which is continued if necessary."""
+    request_id = digest(run.id, posted.request_id) if posted.request_id else None
+    if run.status != "done":
+        return run.status not in OVER or await _continue_if_tools_ran(chat, run, request_id)
+    if request_id:
+        with suppress(Refused):  # only a repeat of the request that continued it is accepted
+            await run.retry("keep", request_id=request_id, retry=ATTEMPTS_MAX)
+            return True
+    elif (is_retried or has_same_body) and any(["/call/" in one.step async for one in run.watch()]):
+        log.warning("run %r was not regenerated again: send an Idempotency-Key header", run.id)
+        return True
+    return False
+
+
+async def _continue_if_tools_ran(chat: Chat, run: Run[Any], request_id: str | None) -> bool:
     """Continue an ended answer if it has called a tool, and return whether it has."""
     steps = [progress.step async for progress in run.watch()]
     can_continue = False
@@ -344,7 +414,7 @@ async def _continue_if_tools_ran(chat: Chat, run: Run[Any]) -> bool:
     # If the last response itself failed the answer, replaying it would only fail again.
     is_rejected = run.status == "failed" and steps[-1].split("/")[1:-1] == ["model"]
     with suppress(Refused):  # a concurrent request has retried it
-        await run.retry(steps[-1] if is_rejected else "", retry=ATTEMPTS_MAX)
+        await run.retry(steps[-1] if is_rejected else "", request_id=request_id, retry=ATTEMPTS_MAX)
     return True
 
 

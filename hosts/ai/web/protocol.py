@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final, NamedTuple, cast
+from typing import Any, ClassVar, Final, Literal, NamedTuple, cast
 
 from pydantic_ai.messages import (
     BinaryContent,
@@ -42,7 +42,12 @@ class ChatPost:
     is_last: bool
     """Whether that message is the last one in the body."""
     decisions: list[Decision] = field(default_factory=list[Decision])
-    regenerate: bool = False
+    action: Literal["ask", "ask or edit", "edit", "regenerate"] = "ask"
+    """With "ask or edit", a known message that has a new content is an edit."""
+    request_id: str = ""
+    """Differs for each action of the user, if the browser sends it."""
+    answer_id: str = ""
+    """The message to regenerate, if the browser names it."""
     shown: list[Json] = field(default_factory=list[Json])
     """The browser's messages up to the question. They go back to it, and never to the model."""
     run_input: Any = None

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from functools import partial
-from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Self
 from urllib.parse import quote, unquote
 
@@ -16,6 +14,7 @@ from quorate.core.errors import Cancelled, LimitExceeded, Overloaded, QuorateErr
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai import events
 from quorate.hosts.ai.chat import Chat
+from quorate.hosts.ai.question_ids import digest
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.writer import Writer
 
@@ -24,12 +23,6 @@ APPROVAL_POLL_S: Final = 0.2
 MARK_CHARS_MAX: Final = 1000
 END: Final = "end"
 log = logging.getLogger("quorate.ai")
-
-
-def digest(*values: object) -> str:
-    """Return a short hash of JSON values, which is the same in every process."""
-    data = json.dumps(values, sort_keys=True, default=str).encode()
-    return blake2b(data, digest_size=12).hexdigest()
 
 
 class SseId(NamedTuple):

@@ -59,12 +59,15 @@ class Vercel(Protocol):
         trigger = body.get("trigger", "submit-message")
         if trigger not in ("submit-message", "regenerate-message"):
             raise UsageError("the 'trigger' must be 'submit-message' or 'regenerate-message'")
+        target = str(body.get("messageId") or "")
+        submit = "edit" if target == id_ else "ask"
         return ChatPost(
             id_,
             content_of(VercelAIAdapter.load_messages([question])),
             is_last=index == len(messages) - 1,
             decisions=[one for message in messages[index + 1 :] for one in _decisions(message)],
-            regenerate=trigger == "regenerate-message",
+            action="regenerate" if trigger == "regenerate-message" else submit,
+            answer_id="" if target == id_ else target,
         )
 
     @staticmethod

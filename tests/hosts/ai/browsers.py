@@ -51,6 +51,12 @@ class Vercel(Browser):
         last = [{"id": "a", "role": "assistant", "parts": parts}] if decide else []
         return {"id": self.id, "trigger": "submit-message", "messages": [*messages, *last]}
 
+    async def replace(self, question, action, request_id):
+        more = (
+            {"messageId": question["id"]} if action == "edit" else {"trigger": "regenerate-message"}
+        )
+        return await self.post(self.body(question) | more, **{"Idempotency-Key": request_id})
+
     def text(self, frames):
         steps = [""]
         for _, event in frames:
@@ -85,6 +91,10 @@ class AgUi(Browser):
         resume = [{"interruptId": id_, "status": "resolved", "payload": how} for id_, how in decide]
         last = [self.message("", "a", "assistant")] if decide else []
         return {"threadId": self.id, "runId": "r", "messages": [*messages, *last], "resume": resume}
+
+    async def replace(self, question, action, request_id):
+        more = {"runId": request_id, "forwardedProps": {"regenerate": True}}
+        return await self.post(self.body(question) | more)
 
     def text(self, frames):
         texts = {}

@@ -31,7 +31,7 @@ async def test_questions_are_answered_in_their_order_each_with_all_before_it():
         assert await chat.options(request_id="1").say("a b") == reply and len(ASKED) == 1
         said = await asyncio.gather(*map(chat.say, ["c", "fail", *"defg"]), return_exceptions=True)
         assert isinstance(said[1], RuntimeError)
-        assert (await texts(chat))[::2] == ["a b", *"cdefg"]
+        assert (await texts(chat))[::2] == ["a b", "c", "fail", *"defg"]
         assert ASKED[-1] == (await texts(chat))[:-1]
         assert await chat.history(after=1, limit=1) == [(2, "assistant", "re a b")]
         other = cluster.hosts["c"].agents.get(Parrot, "other")
@@ -105,7 +105,7 @@ async def test_cut_fork_export_and_interrupt():
         await twin.interrupt()
         with pytest.raises(quorate.Cancelled):
             await answer
-        assert await twin.history() == whole and not await twin.pending()
+        assert (await twin.history())[:-2] == whole and not await twin.pending()
         await agents.stop("one")
         assert agents.look("twin") is None
 

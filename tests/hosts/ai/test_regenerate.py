@@ -150,7 +150,7 @@ def test_a_continued_answer_uses_the_configured_model():
 
 
 def test_asking_again_is_noticed(monkeypatch):
-    async def never(chat, run):
+    async def never(*_):
         return False
 
     monkeypatch.setattr(app, "_continue_if_tools_ran", never)

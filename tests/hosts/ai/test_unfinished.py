@@ -138,7 +138,7 @@ async def test_a_failed_answer_keeps_its_payment(text, args, error, expected):
     async with asked(text, **args) as (_, chat, run):
         with pytest.raises(Exception, match=error):
             await run
-        history = [one.text for one in await chat.history()]
+        history = [one.text for one in await chat.history() if one.role != "assistant"]
         assert history[0] == text
         assert all(f"-> {a}" in b for a, b in zip(expected, history[1:], strict=True))
 
@@ -212,11 +212,13 @@ async def test_an_answer_from_the_last_release_goes_on_and_keeps_its_payment(the
         assert ((await results(chat))[0], PAID) == ("receipt-5", [5])
 
 
-async def test_an_answer_that_started_no_tool_leaves_nothing():
+async def test_an_answer_that_started_no_tool_keeps_its_question():
     async with asked("refund") as (_, chat, run):
         await pause(3)
         await stop(run)
-        assert await chat.history() == []
+        assert not await chat.can_continue(run.id)
+        assert await results(chat) == [partial_answer.NOT_RUN.content]
+        assert ASKED[-1][0] == "refund"
 
 
 async def retried(question_between):
@@ -250,7 +252,7 @@ async def test_a_waiting_question_sees_the_payments_of_the_answers_before_it():
     BROKEN.add("model")
     async with asked("pay") as (_, chat, _):
         await asyncio.gather(chat.say("pay"), chat.say("?"), return_exceptions=True)
-        assert ASKED[-1] == [*["pay", "call", "receipt-5"] * 2, "?"]
+        assert ASKED[-1] == [*["pay", "call", "receipt-5", partial_answer.FAILED] * 2, "?"]
 
 
 @pytest.mark.parametrize("operation", ["fork", "load", "cut"])
@@ -259,7 +261,7 @@ async def test_other_operations_include_an_unfinished_exchange(operation):
         await pause(3)
         await stop(run)
         (entry,) = [one async for one in chat.export()]
-        assert len(ModelMessagesTypeAdapter.validate_json(entry["exchange"])) == 3
+        assert len(ModelMessagesTypeAdapter.validate_json(entry["exchange"])) == 4
         if operation == "fork":
             assert await results(await chat.fork("twin")) == ["receipt-5"]
         elif operation == "load":
@@ -286,6 +288,7 @@ async def test_a_result_that_a_hook_redacts_does_not_reach_the_model(monkeypatch
 
 def test_injected_bug_drafts_are_not_saved(monkeypatch):
     monkeypatch.setattr(Transcript, "save_draft", save_nothing)
+    monkeypatch.setattr(Transcript, "close_draft", save_nothing)
     with pytest.raises(AssertionError, match="forgotten"):
         run_scenario(interrupted(1))
 

@@ -220,9 +220,6 @@ async def test_stopped_and_failed_answers(kind):
         a = browser()
         posting = asyncio.ensure_future(a.post(a.body(a.message("word " * 100))))
         await pause(1)
-        if kind is Vercel:
-            reloaded = a.body(*await a.history()) | {"trigger": "regenerate-message"}
-            assert (await a.http.post("/", json=reloaded)).status_code == 409
         assert (await a.http.delete("/one/stream")).status_code == 204
         assert {"abort", "RUN_FINISHED"} & {event["type"] for _, event in await posting}
         await pause(1)
