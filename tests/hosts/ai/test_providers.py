@@ -208,9 +208,7 @@ async def stored_bytes(gap_s, *, kills=False):
         assert len(ASKED) == 1 + kills
         machine = run._group.machine
         rows = [row for ns in (RUNS, STEPS, PIECES) for row in machine.kv_rows(run.id, ns)]
-        size = sum(len(row.key) + len(row.value) + 50 for row in rows)
-        print("SIZE", gap_s, kills, len(TOKENS), len(rows), size)
-        return size
+        return sum(len(row.key) + len(row.value) + 50 for row in rows)  # 50 for its header
 
 
 @pytest.mark.parametrize(("gap_s", "kills"), [(0.001, False), (0.02, False), (0.06, True)])
