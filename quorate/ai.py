@@ -5,6 +5,7 @@ Install the extra `ai` to use this module. See `docs/reference/chat.md`.
 
 try:
     from quorate.hosts.ai.chat import Chat
+    from quorate.hosts.ai.delegation import specialist
     from quorate.hosts.ai.durable_backend import durable
     from quorate.hosts.ai.events import (
         ApprovalDecision,
@@ -17,6 +18,7 @@ try:
         TextDelta,
         ThinkingDelta,
         ToolCall,
+        ToolProgress,
         ToolResult,
         events_of,
     )
@@ -51,9 +53,11 @@ __all__ = [
     "TextDelta",
     "ThinkingDelta",
     "ToolCall",
+    "ToolProgress",
     "ToolResult",
     "Usage",
     "durable",
     "events_of",
+    "specialist",
     "tools_of",
 ]

@@ -1,6 +1,7 @@
 """Chats on three processes. An answer continues even if its host is killed.
 
     python examples/chat/run.py                                       # no key, no network
+    python examples/chat/run.py --refund                              # the first answer delegates
     python examples/chat/run.py --model anthropic:claude-sonnet-5-5
 
 Open one of the printed addresses, ask a question, and run the `kill -9` command shown in the
@@ -37,6 +38,10 @@ async def keep_running(words: list[str], environment: dict[str, str]) -> None:
 
 async def main(args: argparse.Namespace) -> None:
     async with quorate.ai.StandIn(pause_s=0.25) as stand_in, asyncio.TaskGroup() as processes:
+        if args.refund:
+            stand_in.then("I will ask billing.", tool=("billing", {"task": "Refund 250 cents."}))
+            stand_in.then(tool=("refund", {"cents": 250}))
+            stand_in.then("The request is closed.").then("Billing has closed your request.")
         environment = {**os.environ, **({} if args.model else stand_in.environment)}
         for host, port in zip("abc", args.ports, strict=True):
             words = [host, args.peers, args.model or "anthropic:stand-in", port]
@@ -46,6 +51,7 @@ async def main(args: argparse.Namespace) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Chats on three processes.")
     parser.add_argument("--model", help="the model to use (default: a local mock model)")
+    parser.add_argument("--refund", action="store_true", help="the mock model asks a specialist")
     parser.add_argument("--ports", nargs=3, default=["8081", "8082", "8083"])
     parser.add_argument("--peers", default="a=127.0.0.1:7401,b=127.0.0.1:7402,c=127.0.0.1:7403")
     quorate.run(main(parser.parse_args()))

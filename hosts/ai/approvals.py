@@ -50,7 +50,7 @@ EXPIRED: Final[dict[str, Any]] = {
     "reason": "Nobody approved this call in time.",
     "args": None,
 }
-OVERTAKEN: Final[Letter] = {
+OVERTAKEN: Final[dict[str, Any]] = {
     "ok": False,
     "reason": "The user sent a new message instead of approving this call. Do not call it again.",
     "args": None,

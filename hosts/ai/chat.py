@@ -28,6 +28,7 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     Refused,
+    StartFailed,
     UsageError,
 )
 from quorate.hosts.agents.api.agent import Agent, AgentServices
@@ -36,9 +37,10 @@ from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.steps import StepCall, current_run, patched, step
 from quorate.hosts.ai import durable_backend, files
 from quorate.hosts.ai.approval_gate import AskFirst
-from quorate.hosts.ai.approvals import Approvals
+from quorate.hosts.ai.approvals import OVERTAKEN, Approvals
 from quorate.hosts.ai.context_trimming import Shortener
 from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
+from quorate.hosts.ai.delegation import Delegation, Specialist
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
 from quorate.hosts.ai.partial_answer import Draft, has_unknown_outcome
@@ -50,9 +52,11 @@ from quorate.hosts.ai.transcript import DRAFT, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
+from quorate.hosts.model.turn import current_turn
 
 LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
+GONE_S: Final = 2.0
 SHOWN_CHARS: Final = 1000
 NO_RUN: Final = "chat.room"
 """Stands among the runs that an answer waits for, if room must be made first."""
@@ -118,8 +122,8 @@ class Chat(Agent):
     model: ClassVar[str | Model] = ""
     instructions: ClassVar[str] = ""
     tools: ClassVar[Sequence[Any]] = ()
-    """Functions, Pydantic AI tools, toolsets and capabilities, `tools_of` results, or
-    "agent.method".
+    """Functions, Pydantic AI tools, toolsets and capabilities, results of `tools_of` and
+    `specialist`, or "agent.method".
     """
     output: ClassVar[Any] = str
     """The type or JSON schema of a reply's output."""
@@ -137,6 +141,8 @@ class Chat(Agent):
     deps_type: ClassVar[Any] = None
     """The type as which tools get the `deps` of a question. By default they get plain values."""
 
+    _quorate_companions: ClassVar[Sequence[Specialist]] = ()
+    """A host that registers this class also registers the `cls` of each."""
     _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
     consistency: ClassVar[PlainLevel] = "strong"
@@ -145,6 +151,8 @@ class Chat(Agent):
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         cls.kind = vars(cls).get("kind", "")
+        tools = cls.tools if isinstance(cls.tools, list | tuple) else ()
+        cls._quorate_companions = [tool for tool in tools if isinstance(tool, Specialist)]
 
     async def on_start(self) -> None:
         """Validate the chat's options, so that a mistake is reported when the chat starts."""
@@ -278,7 +286,11 @@ class Chat(Agent):
 
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        draft = Draft(partial(self._transcript.save_draft, _this_run()), event_of)
+        draft = Draft(
+            partial(self._transcript.save_draft, _this_run()),
+            event_of,
+            lambda *call: self._delegation.run_tool(body and body.events(), *call),
+        )
         reporter = Reporter()
         agent = await agent_of(
             self,
@@ -307,6 +319,8 @@ class Chat(Agent):
             await step("shortened", self._append, shortener.note, retry=PATIENT)
         await step("keep", self._keep, _this_run(), event_of(result.new_messages()), retry=PATIENT)
         usage.incr(shortener.usage)
+        if body and body.events():  # a dry run has no host
+            self._delegation.add_usage(_this_run(), usage)
         reply = Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
         reason = result.response.finish_reason
         # A call of the output tool is the normal end of structured output.
@@ -476,6 +490,10 @@ class Chat(Agent):
     def _approvals(self) -> Approvals:
         return Approvals(self._activation)
 
+    @cached_property
+    def _delegation(self) -> Delegation:
+        return Delegation(self._activation, self._deny_if_overtaken)
+
     async def _approved(
         self,
         settings: Settings,
@@ -491,14 +509,15 @@ class Chat(Agent):
         await self._deny_if_overtaken()
 
     async def _deny_if_overtaken(self) -> None:
-        if len(await self._line()) > 1:
+        if len(line := await self._line()) > 1:
             settings = settings_of(self, (await self._transcript.read()).settings)
             if settings.when_unapproved == "deny":
                 await self._approvals.overtake()
+                self._delegation.deny_all(line[0].run, OVERTAKEN["reason"])
 
     @shared
     async def approvals(self) -> list[Approval]:
-        """List the tool calls that wait for approval.
+        """List the tool calls that wait for approval, including those of specialists.
 
         When an answer starts to wait, it streams an empty token and `ApprovalRequest` events.
 
@@ -508,7 +527,9 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        return await self._approvals.waiting()
+        line = await self._line()
+        delegated = await self._delegation.waiting(line[0].run) if line else []
+        return await self._approvals.waiting() + delegated
 
     async def approve(
         self, call_id: str, ok: bool = True, reason: str = "", args: dict[str, Any] | None = None
@@ -525,7 +546,9 @@ class Chat(Agent):
             NotFound: No call with this ID is waiting, for example because another decision won.
             UsageError: An argument is invalid, or `args` do not fit the tool. The call still waits.
         """
-        await self._approvals.decide(call_id, ok, reason, args)
+        line = await self._line()
+        if not (line and await self._delegation.decide(line[0].run, call_id, ok, reason, args)):
+            await self._approvals.decide(call_id, ok, reason, args)
 
     # --- the conversation -------------------------------------------------------------------------
 
@@ -596,6 +619,44 @@ class Chat(Agent):
             if event is not None:
                 await self._append(event)
                 place += 1
+
+    @shared  # a cancelled answer needs turns to end
+    @options(timeout=CALL_S, on_cancel="finish")
+    async def delete(self) -> None:
+        """Delete the chat with its conversation, files, state, runs and specialists.
+
+        Open answers are cancelled first. If a subclass has its own `delete`, call `delete_chat`.
+
+        Raises:
+            Unavailable: The deletion was interrupted. Repeat the call to finish it.
+            UsageError: A turn or a run of the chat calls the method directly.
+        """
+        if (turn := current_turn.get()) is None or not turn.shared:
+            raise UsageError("call delete() through a proxy, or as self.me.tell.delete_chat()")
+        group, runs = self._activation.host.context.group, self._services.all_runs
+        is_erased = False
+
+        async def erase() -> None:  # unless a new question has come
+            nonlocal is_erased
+            is_erased = not (await runs.list(agent=self.name, limit=1) or await self._room.erase())
+
+        while not is_erased:  # each round deletes something
+            await self._delegation.delete_runs()
+            if error := await in_turn(self._activation, "delete", erase):
+                raise error
+        for tool in self._quorate_companions:
+            with suppress(StartFailed):  # its options are invalid
+                await tool.proxy(self).delete_chat()
+        record = self._activation.record._replace(host=self.caller.host if self.caller else "")
+        try:
+            await self.agents.stop(self.name, "deleted")
+        finally:  # the stop cancels this turn, which would fail the call
+            if group.machine.agent(self.name) is None:
+                # The caller's host must know, or its next question would not start a new chat.
+                await self.agents._remote.wait_gone(record, group.clock.monotonic() + GONE_S)  # pyright: ignore[reportPrivateUsage]
+                turn.message.end(True, None)
+
+    delete_chat = delete
 
     async def _check_quiet(self) -> None:
         if await self._pending_runs():

@@ -41,6 +41,7 @@ from quorate.hosts.ai import files
 from quorate.hosts.ai.events import (
     ApprovalDecision,
     ApprovalRequest,
+    ChatEvent,
     PartialOutput,
     TextDelta,
     ThinkingDelta,
@@ -96,12 +97,12 @@ class Reporter(AbstractCapability[Any]):
 
     def on_asked(self, ctx: RunContext[Any], call_id: str, tool: str, args: Stored) -> None:
         """Report that a call waits for approval."""
-        self._report(ctx, _stored(ApprovalRequest(call_id, tool, *_fitting_args(args))))
+        self._report(ctx, stored(ApprovalRequest(call_id, tool, *_fitting_args(args))))
 
     def on_decided(self, ctx: RunContext[Any], decision: ApprovalDecision) -> None:
         """Report the decision on a call."""
         args, truncated = (None, False) if decision.args is None else _fitting_args(decision.args)
-        self._report(ctx, {**_stored(decision), "args": args, "truncated": truncated})
+        self._report(ctx, {**stored(decision), "args": args, "truncated": truncated})
 
     def _report(self, ctx: RunContext[Any], event: Stored | None) -> None:
         if self._channel is not None and event is not None:
@@ -115,7 +116,7 @@ class Reporter(AbstractCapability[Any]):
         if part.ui_visibility == "private":
             return None
         args = _fitting_args(part.args_as_dict())
-        return _stored(ToolCall(part.tool_call_id, part.tool_name, *args))
+        return stored(ToolCall(part.tool_call_id, part.tool_name, *args))
 
     def _result(self, part: BaseToolReturnPart[Any]) -> Stored | None:
         visibility = part.ui_visibility or self._visibility.get(part.tool_call_id)
@@ -125,7 +126,7 @@ class Reporter(AbstractCapability[Any]):
         if truncated and part.files:  # the start of their base64 would be of no use
             content, _ = _fitting(files.shown([part.model_response_str(), *part.files]))
         call_id, tool = part.tool_call_id, part.tool_name
-        return _stored(ToolResult(call_id, tool, content, part.outcome, truncated))
+        return stored(ToolResult(call_id, tool, content, part.outcome, truncated))
 
     # --- in steps ---------------------------------------------------------------------------------
 
@@ -205,7 +206,8 @@ def _text_of(event: PartStartEvent | PartDeltaEvent) -> str:
             return ""
 
 
-def _stored(event: ToolCall | ToolResult | ApprovalRequest | ApprovalDecision) -> Stored:
+def stored(event: ChatEvent) -> Stored:
+    """Return the stored form of an event."""
     return {"kind": event.kind, **vars(event)}
 
 

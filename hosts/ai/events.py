@@ -58,6 +58,15 @@ class ToolCall:
 
 
 @dataclass(frozen=True)
+class ToolProgress:
+    """The `text` that a `specialist` has written for a call so far, or its last 16K characters."""
+
+    kind: ClassVar[str] = "tool_progress"
+    call_id: str
+    text: str
+
+
+@dataclass(frozen=True)
 class ToolResult:
     """The result of a call, after all hooks. If `truncated`, `content` is the start of its text.
 
@@ -137,6 +146,7 @@ ChatEvent = (
     TextDelta
     | ThinkingDelta
     | ToolCall
+    | ToolProgress
     | ToolResult
     | ApprovalRequest
     | ApprovalDecision

@@ -46,12 +46,17 @@ WITHHELD: Final = _Result(
 )
 Save = Callable[[Callable[[], Event], bool], Awaitable[BaseException | None]]
 """`Transcript.save_draft`, for this answer's run."""
+RunBody = Callable[[str, Callable[[], Awaitable[object]]], Awaitable[object]]
+"""`Delegation.run_tool`, for this answer's events."""
 
 
 class Draft(AbstractCapability[Any]):
     """The unfinished exchange of one answer: a capability, and the `Observer` of its steps."""
 
-    def __init__(self, save: Save, event_of: Callable[[list[ModelMessage]], Event]) -> None:
+    def __init__(
+        self, save: Save, event_of: Callable[[list[ModelMessage]], Event], run_body: RunBody
+    ) -> None:
+        self._run_body = run_body
         self._save = save
         self._event_of = event_of
         self._messages: list[ModelMessage] = []
@@ -114,7 +119,7 @@ class Draft(AbstractCapability[Any]):
         key = (self._request, call.tool_call_id)
         if error := await self._save(self._event, True):
             raise error
-        recorded = await body()
+        recorded = await self._run_body(call.tool_call_id, body)
         try:
             result = _returned(tool_result(recorded))
         except (ApprovalRequired, CallDeferred):

@@ -21,6 +21,7 @@ from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
 from quorate.core.errors import UsageError
 from quorate.core.group.guards.limit import Limit
 from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.ai.delegation import Specialist
 from quorate.hosts.ai.tools import AgentTools, as_tool
 from quorate.hosts.host import host_of
 
@@ -145,6 +146,8 @@ async def agent_of(
     for tool in settings.tools:
         if isinstance(tool, AgentTools):
             functions += tool.bound(chat.agents, {**chat.args, "chat": chat.name})
+        elif isinstance(tool, Specialist):
+            functions.append(tool.bound(chat))
         elif isinstance(tool, str):
             functions.append(_named(tool, services))
         elif isinstance(tool, AbstractToolset):

@@ -77,6 +77,17 @@ class Room:
                 count, left = count + 1, left - entry.size_bytes
         return count > 0 and await self._rebase(conversation, count)
 
+    async def erase(self) -> bool:
+        """In a turn: take one step towards an empty state. Return False if none is left."""
+        if await self._sweep():
+            return True
+        old, empty = await self._transcript.read(), Conversation()
+        empty.version, empty.stored = old.version, old.stored
+        if old.stored or old.base(0) != empty.base(0):
+            return await self._rebase(empty, 0)
+        keys = [key for key in await self._state.keys(limit=DELETES_MAX) if key != BASE]
+        return bool(keys) and await self._delete(keys)
+
     async def _delete(self, keys: list[str]) -> bool:
         for key in keys[:DELETES_MAX]:
             await self._state.delete(key, consistency="strong")

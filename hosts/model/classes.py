@@ -208,6 +208,8 @@ class Classes:
         if known is not None:
             return known
         found = inspect_class(cls, self._base)
+        for companion in getattr(cls, "_quorate_companions", ()):  # the specialists of a chat
+            self._register(companion.cls)
         self._drop_inherited(found.kinds)
         self._check_former_kinds(found)
         other = self._by_kind.get(found.kind)

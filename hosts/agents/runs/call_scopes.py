@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextvars import ContextVar
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import UsageError
@@ -22,6 +22,7 @@ from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingSte
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
+from quorate.hosts.agents.runs.step_gate import step_owner
 from quorate.hosts.agents.runs.steps import StepCall, current_run
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.turn import Turn, current_turn
@@ -128,6 +129,14 @@ class StepScope:
         self._counts: Counter[str] = Counter()
         self.started: dict[str, tuple[str, Child]] = {}
         """The children that it has started: ID -> (the name of the link, the call)."""
+        self.on_attached: Callable[[str], None] | None = None
+        """Gets the ID of each child that this attempt starts or finds, unless it is detached."""
+
+    def release_host(self) -> None:
+        """Let the agent move without waiting for this step, which only awaits a child."""
+        activation = self.children.activation
+        activation.host.services.runs.gate.leave(activation.name, cast(Any, self._job))
+        step_owner.set(None)
 
     def records(self, label: str) -> bool:
         """Return whether the next call with this label is recorded. Ask once for each call."""
@@ -164,9 +173,11 @@ class StepScope:
             generation=self.children.journal.run.generation,
         )
         await self.children.start(name, link, child)
-        id_ = (self.children.link(name) or link).child
-        self.started[id_] = name, child
-        return id_
+        link = self.children.link(name) or link
+        self.started[link.child] = name, child
+        if self.on_attached is not None and not link.detached:
+            self.on_attached(link.child)
+        return link.child
 
     async def call(self, name: str, child: Child) -> Any:
         """Start a child, and return its plain result."""

@@ -79,6 +79,9 @@ class AgUi(Protocol):
     def reset_step(self) -> None:
         return None
 
+    def progress(self, call_id: str, text: str, *, live: bool) -> Any:
+        return core.CustomEvent(name="progress", value={"toolCallId": call_id, "text": text})
+
     def output(self, value: Any) -> Any:
         return core.CustomEvent(name="output", value=value)
 

@@ -123,6 +123,10 @@ class Protocol(ABC):
         """Return the events that discard the current step, or None if that takes a snapshot."""
 
     @abstractmethod
+    def progress(self, call_id: str, text: str, *, live: bool) -> Any:
+        """Return the event for the text of a running call. It is not `live` before a pause."""
+
+    @abstractmethod
     def output(self, value: Any) -> Any:
         """Return the event for the structured output so far."""
 

@@ -80,6 +80,10 @@ class Vercel(Protocol):
         marker = chunks.DataChunk(type="data-taken-back", data=True)
         return [marker, chunks.FinishStepChunk(), chunks.StartStepChunk()]
 
+    def progress(self, call_id: str, text: str, *, live: bool) -> Any:
+        # The SDK sends no decision while an output of the step is missing or preliminary.
+        return chunks.ToolOutputAvailableChunk(tool_call_id=call_id, output=text, preliminary=live)
+
     def output(self, value: Any) -> Any:
         return chunks.DataChunk(type="data-output", id="output", data=value)
 

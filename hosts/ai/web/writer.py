@@ -43,6 +43,8 @@ class Writer:
         self._block: tuple[str, Block] | None = None
         self._calls: dict[str, str] = {}
         """The tool of each call that has no result yet."""
+        self._running: dict[str, str] = {}
+        """The progress of each call that the browser shows as running."""
         self.undecided: dict[str, events.ApprovalRequest] = {}
         self.asked: dict[str, bool | None] = {}
         """The decision, if any, on each call that needed approval and has no result yet."""
@@ -77,6 +79,8 @@ class Writer:
             if call_id not in waiting:
                 for event in self._protocol.decided(id_of(call_id), call_id, ok):
                     self._add(event)
+        for call_id, text in self._running.items():
+            self._add(self._protocol.progress(call_id, text or "(not finished)", live=False))
         await self._send(self._protocol.paused(asks))
         return self._take()
 
@@ -139,16 +143,20 @@ class Writer:
         await self._end_block()
         match event:
             case events.ToolCall() if event.call_id not in self._calls:
-                self._calls[event.call_id] = event.tool
+                self._calls[event.call_id], self._running[event.call_id] = event.tool, ""
                 call = _call(event)
                 await self._handle(native.PartStartEvent(index=0, part=call))
                 await self._handle(native.PartEndEvent(index=0, part=call))
                 await self._handle(native.FunctionToolCallEvent(call, args_valid=True))
+            case events.ToolProgress() if event.call_id in self._calls:
+                self._running[event.call_id] = event.text
+                self._add(self._protocol.progress(event.call_id, event.text, live=True))
             case events.ToolResult() if event.call_id in self._calls:
                 await self._result(_returned(event))
             case events.ApprovalRequest():
                 if event.call_id not in self._calls:  # a hidden tool
                     await self._show(events.ToolCall(event.call_id, event.tool, event.args))
+                self._running.pop(event.call_id, None)
                 self.undecided[event.call_id] = event
                 self.asked[event.call_id] = None
             case events.ApprovalDecision():
@@ -188,7 +196,8 @@ class Writer:
 
     async def _result(self, part: native.ToolReturnPart) -> None:
         del self._calls[part.tool_call_id]
-        self.asked.pop(part.tool_call_id, None)
+        for calls in (self.asked, self.undecided, self._running):
+            calls.pop(part.tool_call_id, None)
         await self._handle(native.FunctionToolResultEvent(part))
 
     async def _handle(self, event: native.AgentStreamEvent) -> None:
