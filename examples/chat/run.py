@@ -21,6 +21,10 @@ import quorate
 import quorate.ai
 
 APP = Path(__file__).with_name("app.py")
+SLOW_TEXT = (
+    "I am a stand-in for a model, and I write slowly, so that you can press Stop or kill my chat's "
+    "host. After a kill, another host asks me again, and my next answer replaces this text."
+)
 
 
 async def keep_running(words: list[str], environment: dict[str, str]) -> None:
@@ -42,6 +46,8 @@ async def main(args: argparse.Namespace) -> None:
             stand_in.then("I will ask billing.", tool=("billing", {"task": "Refund 250 cents."}))
             stand_in.then(tool=("refund", {"cents": 250}))
             stand_in.then("The request is closed.").then("Billing has closed your request.")
+        for number in range(1, 10_000):  # each text differs, so that a repeated request shows
+            stand_in.then(f"This is answer {number}. {SLOW_TEXT}")
         environment = {**os.environ, **({} if args.model else stand_in.environment)}
         for host, port in zip("abc", args.ports, strict=True):
             words = [host, args.peers, args.model or "anthropic:stand-in", port]
