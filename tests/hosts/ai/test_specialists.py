@@ -239,3 +239,15 @@ async def test_files_are_deleted_and_the_name_can_be_used_at_once(cls):
 def test_an_invalid_specialist_is_refused(args):
     with pytest.raises(quorate.UsageError):
         ai.specialist(*args)
+
+
+async def test_regenerate_withdraws_a_specialists_request_and_asks_again():
+    async with one_on_b(Front) as (cluster, chat):
+        _, (old,) = await asking(cluster, chat, task("billing", PAY), 1)
+        run = await cluster.hosts["a"].runs.start(chat.regenerate())
+        await pause(5)
+        with pytest.raises(quorate.NotFound):
+            await chat.approve(old.call_id)
+        (new,) = await chat.approvals()
+        await chat.approve(new.call_id)
+        assert (await run).output == "got got receipt-5" and PAID == [5]
