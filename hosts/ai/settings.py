@@ -22,6 +22,7 @@ from quorate.core.errors import UsageError
 from quorate.core.group.guards.limit import Limit
 from quorate.core.retry import Retry, retry_of
 from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.ai.delegation import Specialist
 from quorate.hosts.ai.durable_backend import TRIES
 from quorate.hosts.ai.public_errors import log
 from quorate.hosts.ai.tools import AgentTools, as_tool
@@ -159,6 +160,8 @@ async def agent_of(
     for tool in settings.tools:
         if isinstance(tool, AgentTools):
             functions += tool.bound(chat.agents, {**chat.args, "chat": chat.name})
+        elif isinstance(tool, Specialist):
+            functions.append(tool.bound(chat))
         elif isinstance(tool, str):
             functions.append(_named(tool, services))
         elif isinstance(tool, AbstractToolset):
