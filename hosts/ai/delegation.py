@@ -30,6 +30,7 @@ from quorate.hosts.agents.runs.steps import emit
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.ai.event_writer import DELTA_CHARS_MAX, REDACTED, Stored, stored
 from quorate.hosts.ai.events import ApprovalRequest, TextDelta, ToolCall, ToolProgress, ToolResult
+from quorate.hosts.ai.public_errors import kind_of
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import in_turn
 from quorate.hosts.ai.values import Approval, Usage
@@ -69,7 +70,7 @@ class Specialist(NamedTuple):
                 return (await self.proxy(caller).say(task, **deps)).output
             except FAILURES as error:
                 # The page shows this text, and the error's own may quote a provider or a secret.
-                text = f"The specialist did not finish ({type(error).__name__})."
+                text = f"The specialist did not finish ({kind_of(error)})."
                 raise ToolFailed(f"{text} Its tool calls may have taken effect.") from error
 
         return Tool(ask, name=self.name, description=self.cls.__doc__)

@@ -17,7 +17,8 @@ IS_TRANSIENT: Final = "_quorate_is_transient"
 log = logging.getLogger("quorate.ai")
 
 
-def _kind_of(error: QuorateError) -> str:
+def kind_of(error: QuorateError) -> str:
+    """Return the name of the class that was first raised."""
     name = error.type if isinstance(error, AgentError) else ""
     return name.rpartition(".")[2].removeprefix("_HTTP") or type(error).__name__
 
@@ -25,7 +26,7 @@ def _kind_of(error: QuorateError) -> str:
 def public_text(error: QuorateError) -> str:
     """Log an error, and return its cause and whether to try again."""
     log.warning("a chat request from a browser failed: %r", error)
-    kind, attributes = _kind_of(error), vars(error)
+    kind, attributes = kind_of(error), vars(error)
     if tool := attributes.get(FAILED_TOOL):
         return f"The answer failed ({tool} raised {kind}). Check its effect before you try again."
     if isinstance(error, LimitExceeded | UsageLimitExceeded):
@@ -39,7 +40,7 @@ def public_text(error: QuorateError) -> str:
 
 def tool_failure(error: AgentError) -> str:
     """Return what the model gets for the error of an agent's method."""
-    return f"The tool raised {_kind_of(error)}: {error.text}"
+    return f"The tool raised {kind_of(error)}: {error.text}"
 
 
 def public_result(content: Any) -> Any:
