@@ -8,7 +8,7 @@ next operation that extends the log moves the draft there first.
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -325,8 +325,10 @@ class Chat(Agent):
             messages = with_run(files.detached(messages, parts), run.id, bool(run.retries))
             return fitting(messages, self._room.exchange_bytes_max)
 
-        save = partial(self._transcript.save_draft, run.id)
-        draft = Draft(save, event_of, lambda *call: self._delegation.run_tool(run.events(), *call))
+        async def run_tool(call_id: str, body: Callable[[], Awaitable[object]]) -> object:
+            return await self._delegation.run_tool(run.events(), call_id, body)
+
+        draft = Draft(partial(self._transcript.save_draft, run.id), event_of, run_tool)
         try:
             conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
             if replaces:

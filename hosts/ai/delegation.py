@@ -17,6 +17,7 @@ from pydantic import Field
 from pydantic_ai import RunContext, RunUsage, Tool, ToolFailed
 
 from quorate.core import errors
+from quorate.core.tasks import start_task
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_scope
@@ -135,7 +136,7 @@ class Delegation:
 
         def follow(child: str) -> None:
             if child not in relays:
-                relays[child] = asyncio.create_task(relay(child))
+                relays[child] = start_task(asyncio.get_running_loop(), relay(child))
 
         scope.on_attached = follow
         try:
