@@ -64,7 +64,12 @@ async def test_slow_broken_off_and_refused_answers(tmp_path, monkeypatch):
         with pytest.raises(quorate.AgentError, match=r"401.*authentication_error"):
             await chat.say("refused")
         assert len(provider.requests) == 1
-        assert [one.text for one in await chat.history()][::2] == ["slow", "broken", "busy"]
+        assert [one.text for one in await chat.history()][::2] == [
+            "slow",
+            "broken",
+            "busy",
+            "refused",
+        ]
 
         lost = host.agents.get(quorate.ai.Chat, "lost", args={"model": "nobody:nothing"})
         with pytest.raises(quorate.UsageError, match="'nobody:nothing' cannot be used"):

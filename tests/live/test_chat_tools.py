@@ -60,7 +60,7 @@ async def test_the_provider_gets_a_valid_history_after_a_failed_answer(tmp_path,
             await chat.say("Pay, please.")
         await chat.say("Is it paid?")
         messages = provider.requests[-1].body["messages"]
-        assert [one["role"] for one in messages] == ["user", "assistant", "user"]
-        result, question = messages[2]["content"]
+        assert [one["role"] for one in messages] == ["user", "assistant"] * 2 + ["user"]
+        result, question = messages[2]["content"] + messages[4]["content"]
         assert result["tool_use_id"] == messages[1]["content"][-1]["id"]
         assert "receipt-5" in str(result["content"]) and question["text"] == "Is it paid?"
