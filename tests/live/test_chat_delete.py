@@ -15,7 +15,7 @@ def test_a_sync_host_and_a_sync_client_delete_a_chat(tmp_path):
     ):
         for caller in (host, client):
             chat = caller.agents.get(Assistant, "chat")
-            chat.say("my diagnosis")
+            chat.say("my diagnosis").result()
             assert len(chat.history()) == 2
             chat.delete()
             assert not list(caller.runs.list()) and not list(caller.agents.list())

@@ -21,6 +21,7 @@ DOCUMENTED_PATHS = (("quorate.hosts.agents.proxy", "AgentProxy"),)
 INTERNAL = {
     "*": "to_command to_commands to_json minting past",
     "AgentTools": "bound",
+    "Specialist": "bound proxy",
     "AppendReceipt": "make_token",
     "Child": "words",
     "FailedMessage": "encoded",

@@ -251,3 +251,14 @@ async def test_regenerate_withdraws_a_specialists_request_and_asks_again():
         (new,) = await chat.approvals()
         await chat.approve(new.call_id)
         assert (await run).output == "got got receipt-5" and PAID == [5]
+
+
+async def test_a_chat_that_its_page_owns_keeps_its_conversation():
+    async with one_on_b(Front) as (cluster, _):
+        host = cluster.hosts["a"]
+        for count in (3, 6):
+            async with host.session() as page:
+                chat = await host.agents.start(Front, "ann", owner=page, on_conflict="use_existing")
+                await chat.say(task("billing", "hello"))
+                assert len(await chat.history()) == count
+            assert not await host.agents.list("ann*")
