@@ -20,6 +20,22 @@ MODEL = web.AppKey("model", str)
 routes = web.RouteTableDef()
 
 
+async def refund(cents: int) -> str:
+    """Refund an amount to the customer."""
+    return f"refunded {cents} cents"
+
+
+class Billing(quorate.ai.Chat):
+    """Handles refunds."""
+
+    tools = (refund,)
+    ask_first = ("refund",)
+
+
+class Assistant(quorate.ai.Chat):
+    tools = (quorate.ai.specialist(Billing, "billing"),)
+
+
 def chat_of(request: web.Request) -> quorate.ai.Chat:
     """Return a proxy for the chat. Its first message starts the agent.
 
@@ -27,7 +43,7 @@ def chat_of(request: web.Request) -> quorate.ai.Chat:
     """
     host = request.app[HOST]
     return host.agents.get(
-        quorate.ai.Chat,
+        Assistant,
         f"chat:{request.match_info['chat']}",
         args={"model": request.app[MODEL], "instructions": "You help."},
         hints={"host": "c" if host.id == "b" else "b"},
@@ -42,20 +58,40 @@ async def page(request: web.Request) -> web.FileResponse:
 @routes.get("/chats/{chat}")
 async def show(request: web.Request) -> web.Response:
     host, chat = request.app[HOST], chat_of(request)
-    pending, history = await chat.pending(), await chat.history()
+    pending, history = await chat.pending(), await chat.history(newest=True)
     while pending != (now := await chat.pending()):  # an answer finished between the two reads
-        pending, history = now, await chat.history()
+        pending, history = now, await chat.history(newest=True)
     place = await host.agents.whereis(chat.name)
     pid = await host.kv.get(f"pid/{place.host}")
     return web.json_response({"history": history, "pending": pending, "at": [place.host, pid]})
 
 
+@routes.delete("/chats/{chat}/questions")
+async def stop(request: web.Request) -> web.Response:
+    await chat_of(request).interrupt()
+    return web.Response(status=204)
+
+
 @routes.put("/chats/{chat}/questions/{id}")
 async def ask(request: web.Request) -> web.Response:
-    """Submit a question. The request ID makes this idempotent, so the browser can retry."""
-    answer = chat_of(request).say(await request.text())
+    """Ask or edit, or regenerate if there is no text. The request ID lets the browser retry."""
+    chat, text = chat_of(request), await request.text()
+    replaces = int(request.query.get("replaces", 0)) or None
+    answer = chat.say(text, replaces=replaces) if text else chat.regenerate(replaces)
     run = await request.app[HOST].runs.start(answer, request_id=request.match_info["id"])
     return web.json_response(run.id)
+
+
+@routes.get("/chats/{chat}/approvals")
+async def approvals(request: web.Request) -> web.Response:
+    """List the calls that wait for approval, which here are those of the specialist."""
+    return web.json_response(await chat_of(request).approvals())
+
+
+@routes.put("/chats/{chat}/approvals/{id}")
+async def approve(request: web.Request) -> web.Response:
+    await chat_of(request).approve(request.match_info["id"], await request.text() == "Approve")
+    return web.Response(status=204)
 
 
 @routes.get("/answers/{id}")
@@ -77,7 +113,7 @@ async def tokens(request: web.Request) -> web.StreamResponse:
                 await send(token=token, back=back)
             await send(end="")
         except quorate.QuorateError as error:
-            await send(end=str(error))
+            await send(end="" if isinstance(error, quorate.Cancelled) else str(error))
     return response
 
 
@@ -92,8 +128,9 @@ async def problems(request: web.Request, handler: Handler) -> web.StreamResponse
 
 async def main(args: argparse.Namespace) -> None:
     peers = dict(peer.split("=") for peer in args.peers.split(","))
+    Billing.model = args.model
     async with quorate.Host(args.id, data=f"data/{args.id}", peers=peers) as host:
-        host.agents.register(quorate.ai.Chat)
+        host.agents.register(Assistant)
         await host.kv.put(f"pid/{host.id}", os.getpid(), retry=100, timeout=300)
         await host.agents.ready(300)
         app = web.Application(middlewares=[problems])

@@ -1,17 +1,18 @@
 """A conversation with a model, as an agent.
 
 Each answer is a run. It joins the queue, waits for the answers before it, sends the conversation to
-the model, and appends one event to the log. An answer that ends early leaves only its draft, which
-exists if a tool has started. The next operation that extends the log moves the draft there first.
+the model, and appends one event to the log. An answer that ends early leaves only its draft. The
+next operation that extends the log moves the draft there first.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from itertools import count, islice
+from itertools import count
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import pydantic_ai
@@ -28,20 +29,31 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     Refused,
+    StartFailed,
     UsageError,
 )
+from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.steps import StepCall, current_run, patched, step
-from quorate.hosts.ai import durable_backend, files
+from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
+from quorate.hosts.ai import durable_backend, files, partial_answer
 from quorate.hosts.ai.approval_gate import AskFirst
-from quorate.hosts.ai.approvals import Approvals
+from quorate.hosts.ai.approvals import OVERTAKEN, Approvals
 from quorate.hosts.ai.context_trimming import Shortener
-from quorate.hosts.ai.conversation import Conversation, Event, fitting, settings_event
+from quorate.hosts.ai.conversation import (
+    Conversation,
+    Event,
+    exchange,
+    fitting,
+    messages_of,
+    settings_event,
+)
+from quorate.hosts.ai.delegation import Delegation, Specialist
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
-from quorate.hosts.ai.partial_answer import Draft, has_unknown_outcome
+from quorate.hosts.ai.partial_answer import FAILED, STOPPED, Draft, has_unknown_outcome
+from quorate.hosts.ai.question_ids import RETRIED, key_of, prompt_in, with_run
 from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
@@ -50,21 +62,25 @@ from quorate.hosts.ai.transcript import DRAFT, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
+from quorate.hosts.model.turn import current_turn
 
 LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
+GONE_S: Final = 2.0
+HISTORY_MESSAGES: Final = 1000
 SHOWN_CHARS: Final = 1000
 NO_RUN: Final = "chat.room"
 """Stands among the runs that an answer waits for, if room must be made first."""
+log = logging.getLogger("quorate.ai")
 
 
-def _this_run() -> str:
+def _this_run() -> Steps:
     run = current_run.get()
     if run is None:
         raise UsageError(
             "call say() through the chat's proxy, or from one of the chat's durable methods"
         )
-    return run.id
+    return run
 
 
 def _number(name: str, value: object) -> int:
@@ -118,8 +134,8 @@ class Chat(Agent):
     model: ClassVar[str | Model] = ""
     instructions: ClassVar[str] = ""
     tools: ClassVar[Sequence[Any]] = ()
-    """Functions, Pydantic AI tools, toolsets and capabilities, `tools_of` results, or
-    "agent.method".
+    """Functions, Pydantic AI tools, toolsets and capabilities, results of `tools_of` and
+    `specialist`, or "agent.method".
     """
     output: ClassVar[Any] = str
     """The type or JSON schema of a reply's output."""
@@ -134,9 +150,13 @@ class Chat(Agent):
     """The maximum number of model requests for one answer."""
     budget: ClassVar[str | Mapping[str, Any] | None] = None
     """A rate limit on tokens: its name, or a dictionary of the arguments of `host.limit`."""
+    retry: ClassVar[Retry | int | Mapping[str, Any]] = durable_backend.TRIES
+    """The policy for model requests: a `Retry`, a dictionary of its arguments, or the attempts."""
     deps_type: ClassVar[Any] = None
     """The type as which tools get the `deps` of a question. By default they get plain values."""
 
+    _quorate_companions: ClassVar[Sequence[Specialist]] = ()
+    """A host that registers this class also registers the `cls` of each."""
     _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
     consistency: ClassVar[PlainLevel] = "strong"
@@ -145,6 +165,8 @@ class Chat(Agent):
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         cls.kind = vars(cls).get("kind", "")
+        tools = cls.tools if isinstance(cls.tools, list | tuple) else ()
+        cls._quorate_companions = [tool for tool in tools if isinstance(tool, Specialist)]
 
     async def on_start(self) -> None:
         """Validate the chat's options, so that a mistake is reported when the chat starts."""
@@ -213,7 +235,14 @@ class Chat(Agent):
 
     if TYPE_CHECKING:  # the signatures that callers of the proxy see
 
-        def say(self, text: str | Sequence[UserContent], *, deps: Any = None) -> Answer: ...
+        def say(
+            self,
+            text: str | Sequence[UserContent],
+            *,
+            deps: Any = None,
+            replaces: int | str | None = None,
+        ) -> Answer: ...
+        def regenerate(self, question: int | str | None = None, *, deps: Any = None) -> Answer: ...
         async def fork(self, name: str) -> Self: ...
 
     else:
@@ -221,13 +250,15 @@ class Chat(Agent):
         @DurableOptions(own_ids=True, reader_of=reply_reader)
         @options(timeout=CALL_S)
         @durable
-        async def say(self, text: Any, *, deps: Any = None) -> Reply:
+        async def say(self, text: Any, *, deps: Any = None, replaces: Any = None) -> Reply:
             """Ask a question.
 
             Args:
                 text: The user's message: a string, or a list of strings and Pydantic AI's content
                     types, such as `BinaryContent` and `ImageUrl`.
                 deps: A serializable value that tools get as `ctx.deps`, in place of the chat.
+                replaces: To edit a question, its number in `history`. It is removed with all that
+                    follows, and open answers are stopped.
 
             Returns:
                 The answer. Iterate over it with `async for` to stream its tokens, or await it for
@@ -239,8 +270,32 @@ class Chat(Agent):
                     `when_long` is "refuse".
                 WrongType: `deps` does not fit `deps_type`.
                 Overloaded: 100 questions are already pending.
+                NotFound: `replaces` is not a question of the conversation.
             """
-            return await self._answer(text, deps)
+            prompt = files.prompt_of(text)
+            key = None if replaces is None else await self._stop_from(replaces)
+            return await self._answer(prompt, deps, key)
+
+        @DurableOptions(own_ids=True, reader_of=reply_reader)
+        @options(timeout=CALL_S)
+        @durable
+        async def regenerate(self, question: Any = None, *, deps: Any = None) -> Reply:
+            """Ask a question again, and replace its answer and all that follows.
+
+            Args:
+                question: The question's number in `history`. Defaults to the last question.
+                deps: As for `say`. The earlier answer's value is not reused.
+
+            Returns:
+                The new answer, as from `say`. The model may call its tools again.
+
+            Raises:
+                NotFound: The conversation has no such question.
+            """
+            key = await self._stop_from(question)
+            messages = messages_of(await step("question", self._question, key, retry=PATIENT))
+            (message,) = files.attached(messages, await self._transcript.parts(messages))
+            return await self._answer(prompt_in(message).content, deps, key)
 
         @DurableOptions(own_ids=True, gives_agent=True)
         @durable
@@ -258,27 +313,54 @@ class Chat(Agent):
             """
             return await self._fork(name)
 
-    async def _answer(self, text: object, deps: object = None) -> Reply:
-        prompt, usage = files.prompt_of(text), RunUsage()
+    async def _answer(self, prompt: files.Prompt, deps: object, replaces: str | None) -> Reply:
+        """Answer a question in its turn, and keep it in the conversation however that ends."""
+        run, question = _this_run(), ModelRequest([UserPromptPart(prompt)])
         if deps is not None and self.deps_type is not None:
             deps = typed.read(deps, self.deps_type, "deps=")
-        parts = files.parts_of([ModelRequest([UserPromptPart(prompt)])])
+        parts = files.parts_of([question])
         chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
-        conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
+
+        def event_of(messages: list[ModelMessage]) -> Event:
+            messages = with_run(files.detached(messages, parts), run.id, bool(run.retries))
+            return fitting(messages, self._room.exchange_bytes_max)
+
+        async def run_tool(call_id: str, body: Callable[[], Awaitable[object]]) -> object:
+            return await self._delegation.run_tool(run.events(), call_id, body)
+
+        draft = Draft(partial(self._transcript.save_draft, run.id), event_of, run_tool)
+        try:
+            conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
+            if replaces:
+                version = await step("replace", self._remove_from, replaces, retry=PATIENT)
+                replaces = None
+                conversation = await self._transcript.read(version)
+            if parts:
+                await step("files", self._store_parts, parts, retry=PATIENT)
+            return await self._ask_model(prompt, deps, conversation, draft)
+        except BaseException as error:
+            # A question that is too large would make the later ones fail too.
+            has_failed = isinstance(error, Exception) and not isinstance(error, LimitExceeded)
+            if (has_failed or run.is_cancelled()) and (channel := run.events()):
+                texts = (event["text"] for event in channel.items() if event["kind"] == "text")
+                mark = STOPPED if run.is_cancelled() else FAILED
+                closed = partial(draft.closed, question, "".join(texts), mark)
+                close = partial(self._transcript.close_draft, run.id, closed, replaces)
+                if problem := await in_turn(self._activation, "close draft", close):
+                    log.warning("chat %r did not store an ended answer: %r", self.name, problem)
+            raise
+
+    async def _ask_model(
+        self, prompt: files.Prompt, deps: object, conversation: Conversation, draft: Draft
+    ) -> Reply:
+        chars, event_of, usage = files.chars_of(prompt), draft.event_of, RunUsage()
         settings = settings_of(self, conversation.settings)
         if (body := current_run.get()) is not None and body.retries:
             # The model may be why it failed. Other settings would change the recorded steps.
             latest = settings_of(self, (await self._transcript.read()).settings)
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
-        if parts:
-            await step("files", self._store_parts, parts, retry=PATIENT)
-
-        def event_of(messages: list[ModelMessage]) -> Event:
-            return fitting(files.detached(messages, parts), self._room.exchange_bytes_max)
-
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        draft = Draft(partial(self._transcript.save_draft, _this_run()), event_of)
         reporter = Reporter()
         agent = await agent_of(
             self,
@@ -290,7 +372,7 @@ class Chat(Agent):
         context = await self._context(conversation, chars, settings, shortener)
         result = await durable_backend.DurableAgent(
             agent,
-            durable_backend.TRIES,
+            settings.retry,
             stream=True,
             budget=settings.budget,
             gate=gate,
@@ -305,8 +387,12 @@ class Chat(Agent):
         )
         if shortener.note is not None:
             await step("shortened", self._append, shortener.note, retry=PATIENT)
-        await step("keep", self._keep, _this_run(), event_of(result.new_messages()), retry=PATIENT)
+        await step(
+            "keep", self._keep, _this_run().id, event_of(result.new_messages()), retry=PATIENT
+        )
         usage.incr(shortener.usage)
+        if body and body.events():  # a dry run has no host
+            self._delegation.add_usage(body.id, usage)
         reply = Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
         reason = result.response.finish_reason
         # A call of the output tool is the normal end of structured output.
@@ -315,7 +401,7 @@ class Chat(Agent):
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
         """Wait for the earlier answers and for room, and return the conversation at that time."""
         ahead, version = await step(
-            "line up", self._line_up, _this_run(), text[:SHOWN_CHARS], chars, files_bytes
+            "line up", self._line_up, _this_run().id, text[:SHOWN_CHARS], chars, files_bytes
         )
         if ahead and (body := current_run.get()) is not None:
             # It only waits for other runs, so it must not keep the chat on a host that stops.
@@ -377,13 +463,16 @@ class Chat(Agent):
             return [*ahead, NO_RUN], 0
         return ahead, await self._transcript.settle()
 
+    async def _wait_ended(self, run: str) -> None:
+        try:
+            await self._services.all_runs.get(run)
+        except QuorateError:
+            if self._is_open(run):
+                raise
+
     async def _version_behind(self, runs: list[str], files_bytes: int) -> int:
         for run in filter(None, [(await self._transcript.read()).last_run, *runs]):
-            try:
-                await self._services.all_runs.get(run)
-            except QuorateError:
-                if self._is_open(run):
-                    raise
+            await self._wait_ended(run)
         await self._transcript.settle_from_step()
         more, missing = True, 0
 
@@ -468,13 +557,81 @@ class Chat(Agent):
             return False
         if has_unknown_outcome(draft[1]):
             raise Refused("an unfinished tool call may have taken effect: send a new message")
-        return not pending
+        return not pending and bool(partial_answer.started_calls(draft[1]))
+
+    # --- replacing a question ---------------------------------------------------------------------
+
+    def _find(self, conversation: Conversation, question: int | str | None) -> tuple[int, str, int]:
+        if position := conversation.find(question):
+            return position
+        raise NotFound(f"chat {self.name!r} has no question {question!r:.60}: see history()")
+
+    async def _stop_from(self, question: int | str | None) -> str:
+        """Stop the answers to a question and to the later ones, and return the question's key."""
+
+        async def stop() -> str:
+            runs = await self._pending_runs()
+            if matches := [at for at, run in enumerate(runs) if question in (None, key_of(run))]:
+                question_id, runs = runs[matches[-1]], runs[matches[-1] :]
+            else:
+                _, question_id, _ = self._find(await self._transcript.visible(), question)
+            for run in reversed(runs):
+                await self._services.all_runs.get(run).cancel()
+                await self._wait_ended(run)
+            return key_of(question_id)
+
+        return await step("stop", stop, retry=PATIENT)
+
+    async def _question(self, key: str) -> Event:
+        conversation = await self._transcript.visible()
+        return exchange(conversation.messages_for(*self._find(conversation, key)[1:])[:1])
+
+    async def _remove_from(self, key: str) -> int:
+        """Remove a question and all that follows, except calls whose effect nobody knows."""
+        conversation = await self._transcript.read()
+        number, _, place = self._find(conversation, key)
+        version = await self._append({"cut": number - 1})
+        for entry in conversation.entries[place:]:
+            if has_unknown_outcome(entry.event):
+                version = await self._append(partial_answer.only_calls(entry.event))
+        return version
+
+    @shared
+    async def find_question(self, key: str, text: str) -> tuple[str, bool, bool, bool] | None:
+        """Look up a browser's message, for `ChatApp`.
+
+        Args:
+            key: The key of the question, which `say` and `regenerate` take in place of a number.
+            text: The text that the browser shows.
+
+        Returns:
+            The ID of the answer's run, whether the question has this text, whether it is the last
+            question, and whether the run was retried. None if there is no such question.
+
+        Raises:
+            Unavailable: The chat cannot be reached.
+        """
+        line, conversation = await self.pending(), await self._transcript.visible()
+        for run, start in reversed(line):
+            if key_of(run) == key:
+                return run, start == text[:SHOWN_CHARS], run == line[-1].run, False
+        if (position := conversation.find(key)) is None:
+            return None
+        message = conversation.messages_for(*position[1:])[0]
+        stored = files.shown((prompt := prompt_in(message)) and prompt.content)
+        is_last = not line and position == conversation.find(None)
+        is_retried = (message.metadata or {}).get(RETRIED, False)
+        return position[1], text in (stored, stored[:SHOWN_CHARS]), is_last, is_retried
 
     # --- tool approvals ---------------------------------------------------------------------------
 
     @cached_property
     def _approvals(self) -> Approvals:
         return Approvals(self._activation)
+
+    @cached_property
+    def _delegation(self) -> Delegation:
+        return Delegation(self._activation, self._deny_if_overtaken)
 
     async def _approved(
         self,
@@ -491,14 +648,15 @@ class Chat(Agent):
         await self._deny_if_overtaken()
 
     async def _deny_if_overtaken(self) -> None:
-        if len(await self._line()) > 1:
+        if len(line := await self._line()) > 1:
             settings = settings_of(self, (await self._transcript.read()).settings)
             if settings.when_unapproved == "deny":
                 await self._approvals.overtake()
+                self._delegation.deny_all(line[0].run, OVERTAKEN["reason"])
 
     @shared
     async def approvals(self) -> list[Approval]:
-        """List the tool calls that wait for approval.
+        """List the tool calls that wait for approval, including those of specialists.
 
         When an answer starts to wait, it streams an empty token and `ApprovalRequest` events.
 
@@ -508,7 +666,9 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        return await self._approvals.waiting()
+        line = await self._line()
+        delegated = await self._delegation.waiting(line[0].run) if line else []
+        return await self._approvals.waiting() + delegated
 
     async def approve(
         self, call_id: str, ok: bool = True, reason: str = "", args: dict[str, Any] | None = None
@@ -525,7 +685,9 @@ class Chat(Agent):
             NotFound: No call with this ID is waiting, for example because another decision won.
             UsageError: An argument is invalid, or `args` do not fit the tool. The call still waits.
         """
-        await self._approvals.decide(call_id, ok, reason, args)
+        line = await self._line()
+        if not (line and await self._delegation.decide(line[0].run, call_id, ok, reason, args)):
+            await self._approvals.decide(call_id, ok, reason, args)
 
     # --- the conversation -------------------------------------------------------------------------
 
@@ -533,12 +695,16 @@ class Chat(Agent):
         return await self._transcript.append(event)
 
     @shared
-    async def history(self, *, after: int = 0, limit: int = 1000) -> list[ChatMessage]:
+    async def history(
+        self, *, after: int = 0, limit: int | None = None, newest: bool = False
+    ) -> list[ChatMessage]:
         """Return the messages of the conversation.
 
         Args:
             after: Start after this message number. Messages are numbered from 1.
-            limit: The maximum number of messages.
+            limit: The maximum number of messages. By default it is 1,000, and the chat's host logs
+                a warning if that omits the newest messages.
+            newest: Whether to return the last `limit` messages instead of the first.
 
         Returns:
             The messages, oldest first.
@@ -546,9 +712,15 @@ class Chat(Agent):
         Raises:
             UsageError: `after` or `limit` is not a non-negative integer.
         """
-        after, limit = _number("after", after), _number("limit", limit)
-        messages = (await self._transcript.visible()).history()
-        return list(islice((one for one in messages if one.number > after), limit))
+        after = _number("after", after)
+        size = HISTORY_MESSAGES if limit is None else _number("limit", limit)
+        history = (await self._transcript.visible()).history()
+        messages = [message for message in history if message.number > after]
+        omitted = max(0, len(messages) - size)
+        if omitted and limit is None and not newest:
+            advice = "pass newest=True, or page with after= and limit="
+            log.warning("history() of chat %r omits %d messages: %s", self.name, omitted, advice)
+        return messages[omitted:] if newest else messages[:size]
 
     async def cut(self, after: int) -> None:
         """Remove the end of the conversation.
@@ -561,7 +733,7 @@ class Chat(Agent):
             UsageError: `after` is not a non-negative integer.
         """
         await self._check_quiet()
-        await self._transcript.clear_draft()
+        await self._transcript.settle()
         await self._append({"cut": _number("after", after)})
 
     @shared
@@ -589,13 +761,51 @@ class Chat(Agent):
         """
         await self._check_quiet()
         place = len((await self._transcript.visible()).entries)
-        await self._transcript.clear_draft()
+        await self._transcript.settle()
         for one in entries:
             event, parts = imported(one, place)
             await self._store_parts(parts)
             if event is not None:
                 await self._append(event)
                 place += 1
+
+    @shared  # a cancelled answer needs turns to end
+    @options(timeout=CALL_S, on_cancel="finish")
+    async def delete(self) -> None:
+        """Delete the chat with its conversation, files, state, runs and specialists.
+
+        Open answers are cancelled first. If a subclass has its own `delete`, call `delete_chat`.
+
+        Raises:
+            Unavailable: The deletion was interrupted. Repeat the call to finish it.
+            UsageError: A turn or a run of the chat calls the method directly.
+        """
+        if (turn := current_turn.get()) is None or not turn.shared:
+            raise UsageError("call delete() through a proxy, or as self.me.tell.delete_chat()")
+        group, runs = self._activation.host.context.group, self._services.all_runs
+        is_erased = False
+
+        async def erase() -> None:  # unless a new question has come
+            nonlocal is_erased
+            is_erased = not (await runs.list(agent=self.name, limit=1) or await self._room.erase())
+
+        while not is_erased:  # each round deletes something
+            await self._delegation.delete_runs()
+            if error := await in_turn(self._activation, "delete", erase):
+                raise error
+        for tool in self._quorate_companions:
+            with suppress(StartFailed):  # its options are invalid
+                await tool.proxy(self).delete_chat()
+        record = self._activation.record._replace(host=self.caller.host if self.caller else "")
+        try:
+            await self.agents.stop(self.name, "deleted")
+        finally:  # the stop cancels this turn, which would fail the call
+            if group.machine.agent(self.name) is None:
+                # The caller's host must know, or its next question would not start a new chat.
+                await self.agents._remote.wait_gone(record, group.clock.monotonic() + GONE_S)  # pyright: ignore[reportPrivateUsage]
+                turn.message.end(True, None)
+
+    delete_chat = delete
 
     async def _check_quiet(self) -> None:
         if await self._pending_runs():
