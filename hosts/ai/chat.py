@@ -342,7 +342,8 @@ class Chat(Agent):
             # A question that is too large would make the later ones fail too.
             has_failed = isinstance(error, Exception) and not isinstance(error, LimitExceeded)
             if has_failed or run.is_cancelled():
-                texts = (event["text"] for event in run.events().items() if event["kind"] == "text")
+                events = channel.items() if (channel := run.events()) else []
+                texts = (event["text"] for event in events if event["kind"] == "text")
                 mark = STOPPED if run.is_cancelled() else FAILED
                 closed = partial(draft.closed, question, "".join(texts), mark)
                 close = partial(self._transcript.close_draft, run.id, closed, replaces)
