@@ -341,9 +341,8 @@ class Chat(Agent):
         except BaseException as error:
             # A question that is too large would make the later ones fail too.
             has_failed = isinstance(error, Exception) and not isinstance(error, LimitExceeded)
-            if has_failed or run.is_cancelled():
-                events = channel.items() if (channel := run.events()) else []
-                texts = (event["text"] for event in events if event["kind"] == "text")
+            if (has_failed or run.is_cancelled()) and (channel := run.events()):  # not a dry run
+                texts = (event["text"] for event in channel.items() if event["kind"] == "text")
                 mark = STOPPED if run.is_cancelled() else FAILED
                 closed = partial(draft.closed, question, "".join(texts), mark)
                 close = partial(self._transcript.close_draft, run.id, closed, replaces)
