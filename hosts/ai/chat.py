@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import count
@@ -35,7 +36,7 @@ from quorate.core.errors import (
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.result_metadata import with_note
-from quorate.hosts.agents.runs.rows import OVER
+from quorate.hosts.agents.runs.rows import OVER, RUNS
 from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
 from quorate.hosts.ai import durable_backend, files, partial_answer
 from quorate.hosts.ai.approval_gate import AskFirst
@@ -66,12 +67,14 @@ from quorate.hosts.model.turn import current_turn
 
 LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
-GONE_S: Final = 2.0
+STOP_WAIT_S: Final = 2.0
 HISTORY_MESSAGES: Final = 1000
 SHOWN_CHARS: Final = 1000
 NO_RUN: Final = "chat.room"
 """Stands among the runs that an answer waits for, if room must be made first."""
 log = logging.getLogger("quorate.ai")
+_replaced_key: ContextVar[str | None] = ContextVar("quorate_ai_replaced_key", default=None)
+"""Passes the question to replace through a subclass's `say`, which may lack `replaces`."""
 
 
 def _this_run() -> Steps:
@@ -273,7 +276,8 @@ class Chat(Agent):
                 NotFound: `replaces` is not a question of the conversation.
             """
             prompt = files.prompt_of(text)
-            key = None if replaces is None else await self._stop_from(replaces)
+            key = _replaced_key.get() if replaces is None else await self._stop_from(replaces)
+            _replaced_key.set(None)
             return await self._answer(prompt, deps, key)
 
         @DurableOptions(own_ids=True, reader_of=reply_reader)
@@ -292,10 +296,7 @@ class Chat(Agent):
             Raises:
                 NotFound: The conversation has no such question.
             """
-            key = await self._stop_from(question)
-            messages = messages_of(await step("question", self._question, key, retry=PATIENT))
-            (message,) = files.attached(messages, await self._transcript.parts(messages))
-            return await self._answer(prompt_in(message).content, deps, key)
+            return await self.replace_question(question, None, deps=deps)
 
         @DurableOptions(own_ids=True, gives_agent=True)
         @durable
@@ -332,7 +333,7 @@ class Chat(Agent):
         try:
             conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
             if replaces:
-                version = await step("replace", self._remove_from, replaces, retry=PATIENT)
+                version = await step("replace", self._remove_from, replaces, run.id, retry=PATIENT)
                 replaces = None
                 conversation = await self._transcript.read(version)
             if parts:
@@ -341,11 +342,17 @@ class Chat(Agent):
         except BaseException as error:
             # A question that is too large would make the later ones fail too.
             has_failed = isinstance(error, Exception) and not isinstance(error, LimitExceeded)
-            if (has_failed or run.is_cancelled()) and (channel := run.events()):  # not a dry run
+            is_kept = (has_failed and not replaces) or run.is_cancelled()
+            if is_kept and (channel := run.events()):  # not a dry run
                 texts = (event["text"] for event in channel.items() if event["kind"] == "text")
                 mark = STOPPED if run.is_cancelled() else FAILED
-                closed = partial(draft.closed, question, "".join(texts), mark)
-                close = partial(self._transcript.close_draft, run.id, closed, replaces)
+                closed = partial(draft.closed, question, "".join(texts), mark, error)
+
+                async def close() -> None:
+                    if parts and not await self._room.missing_bytes(files_bytes):
+                        await self._store_parts(parts)  # it may have been stopped in the queue
+                    await self._transcript.close_draft(run.id, closed, replaces)
+
                 if problem := await in_turn(self._activation, "close draft", close):
                     log.warning("chat %r did not store an ended answer: %r", self.name, problem)
             raise
@@ -355,7 +362,7 @@ class Chat(Agent):
     ) -> Reply:
         chars, event_of, usage = files.chars_of(prompt), draft.event_of, RunUsage()
         settings = settings_of(self, conversation.settings)
-        if (body := current_run.get()) is not None and body.retries:
+        if (body := _this_run()).retries:
             # The model may be why it failed. Other settings would change the recorded steps.
             latest = settings_of(self, (await self._transcript.read()).settings)
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
@@ -387,11 +394,9 @@ class Chat(Agent):
         )
         if shortener.note is not None:
             await step("shortened", self._append, shortener.note, retry=PATIENT)
-        await step(
-            "keep", self._keep, _this_run().id, event_of(result.new_messages()), retry=PATIENT
-        )
+        await step("keep", self._keep, body.id, event_of(result.new_messages()), retry=PATIENT)
         usage.incr(shortener.usage)
-        if body and body.events():  # a dry run has no host
+        if body.events():  # a dry run has no host
             self._delegation.add_usage(body.id, usage)
         reply = Reply(result.output, Usage(usage.input_tokens, usage.output_tokens))
         reason = result.response.finish_reason
@@ -566,11 +571,36 @@ class Chat(Agent):
             return position
         raise NotFound(f"chat {self.name!r} has no question {question!r:.60}: see history()")
 
+    @durable
+    async def replace_question(
+        self, question: int | str | None, text: Any, deps: Any = None
+    ) -> Any:
+        """Edit or regenerate through `say`, which a subclass may have overridden, for `ChatApp`.
+
+        Args:
+            question: The question's number or key, or None for the last one.
+            text: Its new text, or None to ask it again.
+            deps: As for `say`.
+
+        Returns:
+            The result of `say`.
+
+        Raises:
+            NotFound: The conversation has no such question.
+        """
+        key = await self._stop_from(question)
+        if text is None:
+            messages = messages_of(await step("question", self._question, key, retry=PATIENT))
+            (message,) = files.attached(messages, await self._transcript.parts(messages))
+            text = (prompt := prompt_in(message)) and prompt.content
+        _replaced_key.set(key)
+        return await (self.say(text) if deps is None else self.say(text, deps=deps))
+
     async def _stop_from(self, question: int | str | None) -> str:
         """Stop the answers to a question and to the later ones, and return the question's key."""
 
-        async def stop() -> str:
-            runs = await self._pending_runs()
+        async def stop() -> tuple[str, list[str]]:
+            runs = pending = await self._pending_runs()
             if matches := [at for at, run in enumerate(runs) if question in (None, key_of(run))]:
                 question_id, runs = runs[matches[-1]], runs[matches[-1] :]
             else:
@@ -578,21 +608,33 @@ class Chat(Agent):
             for run in reversed(runs):
                 await self._services.all_runs.get(run).cancel()
                 await self._wait_ended(run)
-            return key_of(question_id)
+            return key_of(question_id), pending[: len(pending) - len(runs)]
 
-        return await step("stop", stop, retry=PATIENT)
+        key, ahead = await step("stop", stop, retry=PATIENT)
+        # A question that was stopped in the queue appears only after the answers ahead of it.
+        for number, run in enumerate(ahead):
+            wait = StepCall(partial(Chat._wait_ended, self, run), retry=AGAIN, is_internal=True)
+            await _this_run().step(f"ahead/{number}", wait)
+        return key
 
     async def _question(self, key: str) -> Event:
         conversation = await self._transcript.visible()
         return exchange(conversation.messages_for(*self._find(conversation, key)[1:])[:1])
 
-    async def _remove_from(self, key: str) -> int:
+    async def _remove_from(self, key: str, run: str) -> int:
         """Remove a question and all that follows, except calls whose effect nobody knows."""
         conversation = await self._transcript.read()
         number, _, place = self._find(conversation, key)
         version = await self._append({"cut": number - 1})
-        for entry in conversation.entries[place:]:
-            if has_unknown_outcome(entry.event):
+        machine = self._activation.host.context.group.machine
+
+        def started(id_: str) -> int:
+            return record.create_revision if (record := machine.kv_get(id_, RUNS)) else 0
+
+        for offset, entry in enumerate(conversation.entries[place:]):
+            if offset and any(started(id_) > started(run) for _, id_ in entry.questions):
+                version = await self._append(entry.event)  # it has overtaken the replacement
+            elif has_unknown_outcome(entry.event):
                 version = await self._append(partial_answer.only_calls(entry.event))
         return version
 
@@ -802,7 +844,7 @@ class Chat(Agent):
         finally:  # the stop cancels this turn, which would fail the call
             if group.machine.agent(self.name) is None:
                 # The caller's host must know, or its next question would not start a new chat.
-                await self.agents._remote.wait_gone(record, group.clock.monotonic() + GONE_S)  # pyright: ignore[reportPrivateUsage]
+                await self.agents._remote.wait_gone(record, group.clock.monotonic() + STOP_WAIT_S)  # pyright: ignore[reportPrivateUsage]
                 turn.message.end(True, None)
 
     delete_chat = delete

@@ -39,6 +39,8 @@ Event = dict[str, Any]
 """{"exchange": JSON} | {"note": text, "covers": entries, "summary": text} | {"cut": number}
 
 An exchange with `"unfinished": True` is replaced by a later one that `contains` it."""
+REJECTED: Final = "quorate.rejected"
+"""Marks the ending of a question that the provider would reject in every later request too."""
 SUMMARY_PREFIX: Final = "Our conversation so far, in short: "
 CLIPPED_CHARS: Final = (100_000, 10_000, 1000, 100, 10)
 NO_CUT: Final = 1 << 60
@@ -60,6 +62,7 @@ class Entry(NamedTuple):
     size_bytes: int = 0
     questions: tuple[tuple[int, str], ...] = ()
     """The index in `lines` and the ID of each question."""
+    is_rejected: bool = False
     source: int = 0
     """The number of its event in the log, or 0 if it needs none."""
     kept_count: int = WHOLE
@@ -187,7 +190,9 @@ def entry_of(event: Any, place: int) -> Entry:
                     chars += files.chars_of(part.content) - len(files.shown(part.content))
             stored, size_bytes = files.references(messages), len(text.encode())
             calls, questions = _calls(messages), tuple(_questions(messages))
-            return Entry({"exchange": text}, lines, chars, calls, stored, size_bytes, questions)
+            entry = Entry({"exchange": text}, lines, chars, calls, stored, size_bytes, questions)
+            is_rejected = len(messages) == 2 and REJECTED in (messages[1].metadata or ())
+            return entry._replace(is_rejected=is_rejected)
         case {"note": str(note), "covers": int(covers), "summary": str(summary)} if (
             0 <= covers <= place
         ):
@@ -345,7 +350,8 @@ class Conversation:
     def context(self) -> list[ModelMessage]:
         first, summary = self.window()
         opening = [_plain("user", SUMMARY_PREFIX + summary)] if summary else []
-        kept = [one for entry in self.entries[first:] for one in messages_of(entry.event)]
+        entries = (entry for entry in self.entries[first:] if not entry.is_rejected)
+        kept = [one for entry in entries for one in messages_of(entry.event)]
         return [*opening, *_with_results(kept)]
 
     def context_chars(self) -> int:
@@ -378,7 +384,8 @@ class Conversation:
     def text_before(self, covers: int) -> str:
         """Return the text to summarise for the first `covers` entries."""
         first, summary = self.window()
-        lines = [line for entry in self.entries[first:covers] for line in entry.lines]
+        entries = (entry for entry in self.entries[first:covers] if not entry.is_rejected)
+        lines = [line for entry in entries for line in entry.lines]
         spoken = [f"{role}: {text}" for role, text in lines if role != "note"]
         return "\n".join([f"earlier: {summary}", *spoken] if summary else spoken)
 

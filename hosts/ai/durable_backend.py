@@ -151,12 +151,6 @@ def _next_step(what: str) -> str:
     return name
 
 
-def is_cancelled() -> bool:
-    """Return whether the current run has been cancelled."""
-    run = current_run.get()
-    return run is not None and run.is_cancelled()
-
-
 def tool_result(recorded: object) -> Any:
     """Return what a tool returned, or raise what it raised, given the result of its step."""
     return unwrap_tool_call_result(engine.JSON_CODEC.load(_TOOL_RESULT, recorded))

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 from pydantic_ai import ApprovalRequired, CallDeferred, ModelRetry, RunContext, ToolReturn
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, WrapperCapability
 from pydantic_ai.capabilities import Instrumentation as Tracing
-from pydantic_ai.exceptions import ToolFailed
+from pydantic_ai.exceptions import ContentFilterError, ToolFailed
 from pydantic_ai.messages import (
     ModelMessage,
     ModelRequest,
@@ -29,7 +29,7 @@ from pydantic_ai.messages import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.hosts.ai.conversation import Event, exchange, messages_of
+from quorate.hosts.ai.conversation import REJECTED, Event, exchange, messages_of
 from quorate.hosts.ai.durable_backend import Durability, tool_result
 from quorate.hosts.ai.toolsets import custom_wrappers
 
@@ -50,6 +50,7 @@ WITHHELD: Final = _Result(
 STOPPED: Final = "[The answer was stopped.]"
 FAILED: Final = "[The answer failed.]"
 REPLACED: Final = "[A replaced answer was interrupted during these tool calls.]"
+REJECTING_STATUSES: Final = (400, 413, 415, 422)
 Save = Callable[[Callable[[], Event]], Awaitable[BaseException | None]]
 """`Transcript.save_draft`, for this answer's run."""
 RunBody = Callable[[str, Callable[[], Awaitable[object]]], Awaitable[object]]
@@ -78,12 +79,20 @@ class Draft(AbstractCapability[Any]):
         self._messages = [one for one in ctx.messages if one.run_id == ctx.run_id]
         self._request = ctx.run_step
 
-    def closed(self, question: ModelRequest, text: str, mark: str, stored: Event | None) -> Event:
+    def closed(
+        self,
+        question: ModelRequest,
+        text: str,
+        mark: str,
+        error: BaseException,
+        stored: Event | None,
+    ) -> Event:
         """Return the exchange of an answer that has ended early.
 
         Args:
             text: All text that the answer has streamed.
             mark: Says how the answer ended.
+            error: What has ended it.
             stored: The saved draft. It is preferred, because a replay under new code may differ.
         """
         self._messages = self._messages or [question]
@@ -93,6 +102,11 @@ class Draft(AbstractCapability[Any]):
         parts = (part for message in messages for part in message.parts)
         rest = text[sum(len(part.content) for part in parts if isinstance(part, TextPart)) :]
         ending = ModelResponse([TextPart(f"{rest}\n\n{mark}" if rest else mark)])
+        status = getattr(error, "status_code", None)
+        if len(messages) == 1 and (
+            status in REJECTING_STATUSES or isinstance(error, ContentFilterError)
+        ):
+            ending.metadata = {REJECTED: True}
         return {**self.event_of([*messages, ending]), "unfinished": True}
 
     async def before_model_request(

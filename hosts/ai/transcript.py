@@ -131,14 +131,14 @@ class Transcript:
         await self._activation.state.put(DRAFT, [run, event], consistency="strong")
 
     async def close_draft(
-        self, run: str, event_of: Callable[[Event | None], Event], replaces: str | None
+        self, run: str, event_of: Callable[[Event | None], Event], replaced_key: str | None
     ) -> None:
         """In a turn: store the exchange of an answer that ends early, given its saved draft.
 
-        Nothing is stored if the question that it `replaces` has not been removed yet.
+        Nothing is stored if the question with `replaced_key` has not been removed yet.
         """
         state, pending = self._activation.state, await self._pending_runs()
-        if run not in pending or (replaces and (await self.visible()).find(replaces)):
+        if run not in pending or (replaced_key and (await self.visible()).find(replaced_key)):
             return
         draft, skipped = await state.get(DRAFT), await state.get(SKIPPED, default=[])
         if draft and draft[0] == run:

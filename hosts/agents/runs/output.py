@@ -67,7 +67,7 @@ class RunOutput:
 
     def __init__(self, machine: Machine, journal: Journal) -> None:
         self._machine, self._journal = machine, journal
-        self._merged = self._new_rows = 0
+        self._last_final = self._new_rows = 0
         """The last item whose row is final, and the rows that were written since the last merge."""
         self.prefix = speaker_prefix(journal.run.generation)
         self._standing: list[tuple[str, bytes]] = []
@@ -86,7 +86,7 @@ class RunOutput:
     def _records(self) -> Iterator[KvRecord]:
         """Yield the rows that are not final."""
         id_ = self._journal.id
-        start = self._key(id_, self._merged + 1)
+        start = self._key(id_, self._last_final + 1)
         return self._machine.kv_rows(id_ + self._separator, PIECES, start=start)
 
     def _row(self, step: str, pieces: list[Piece] | bytes) -> bytes:
@@ -192,7 +192,7 @@ class RunOutput:
             is_full = len(records) >= WRITES_AT_ONCE or size_bytes + more_bytes > MERGED_BYTES_MAX
             if speaker != step or is_full:
                 await self._rewrite(records, step, pieces)
-                self._merged, step, records, pieces = last - len(more), speaker, [], []
+                self._last_final, step, records, pieces = last - len(more), speaker, [], []
                 size_bytes = 0
             records.append(record)
             pieces += more

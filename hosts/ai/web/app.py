@@ -222,27 +222,31 @@ class ChatApp:
                 return run
 
         run_id, has_text, is_last, is_retried = await _find_question(chat, key, posted)
+        if earlier and not run_id:  # the run IDs of earlier releases contain no key
+            key = key_of(earlier[-1].id)
+            run_id, has_text, is_last, is_retried = await _find_question(chat, key, posted)
         is_reloaded = posted.message_id.startswith((KEPT, PENDING))
         is_same = run_id.startswith(name) or (is_reloaded and has_text)
         if is_reloaded and (not run_id or (is_same and not is_explicit)):
             return await self._reloaded_answer(chat, posted)
+        if is_same and not is_explicit:  # a repeat, whose run has expired
+            raise Refused(STALE)
         current = earlier[-1] if earlier and not run_id else None
         if is_same:
             current = next(iter(await runs.list(run_id, agent=chat.name)), None)
         if current and posted.action == "regenerate":
-            if await _resumes(chat, current, posted, is_retried, run_id.startswith(prefix)):
+            if await _try_resume(chat, current, posted, is_retried, run_id.startswith(prefix)):
                 return current
             if not run_id and current.status == "done":
                 raise Refused(STALE)
-        elif current and (is_last or not run_id):
+        elif current and (is_last or not run_id or run_id.startswith(prefix)):
             return current
 
         more = {} if self._deps_of is None else {"deps": await _called(self._deps_of, request)}
-        if is_same and posted.action == "regenerate":  # the browser may lack the question's files
-            answer = chat.regenerate(key, **more)
-        else:
-            text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
-            answer = chat.say(text, replaces=key, **more) if run_id else chat.say(text, **more)
+        text = content[0] if len(content) == 1 and isinstance(content[0], str) else content
+        # After a reload, the browser may lack the question's files.
+        new_text = None if is_reloaded and is_same and posted.action == "regenerate" else text
+        answer = chat.replace_question(key, new_text, **more) if run_id else chat.say(text, **more)
         attempt = _attempt_of(earlier[-1]) + 1 if earlier else 0
         return await runs.start(answer, request_id=f"{prefix}-{attempt}", retry=ATTEMPTS_MAX)
 
@@ -379,13 +383,16 @@ def _key_of(message_id: str) -> str:
 async def _find_question(chat: Chat, key: str, posted: ChatPost) -> tuple[str, bool, bool, bool]:
     """Return `Chat.find_question`, or an empty run ID if the request replaces no question."""
     question = None
-    if posted.action != "ask" and await _pending(chat) is not None:
+    # A page that still shows the question has only used its ID again.
+    is_shown = any(_key_of(message["id"]) == key for message in posted.shown[:-1])
+    is_new = posted.action == "ask" or (posted.action == "ask or edit" and is_shown)
+    if not is_new and await _pending(chat) is not None:
         with suppress(UsageError):  # a host of an earlier release lacks the method
             question = await chat.find_question(key, files.shown(posted.content))
     return question or ("", False, False, False)
 
 
-async def _resumes(
+async def _try_resume(
     chat: Chat, run: Run[Any], posted: ChatPost, is_retried: bool, has_same_body: bool
 ) -> bool:
     """Return whether a request to regenerate gets this run, which is continued if necessary."""

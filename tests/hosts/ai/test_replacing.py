@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from pydantic_ai import BinaryContent
+from pydantic_ai import BinaryContent, ModelHTTPError
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
@@ -27,6 +27,8 @@ async def ship(cents: int) -> None:
 
 async def numbered(messages, info):
     ASKED.append([getattr(part, "content", "call") for one in messages for part in one.parts])
+    if "poison" in ASKED[-1]:
+        raise ModelHTTPError(400, "numbered")
     if ASKED[-1][-1] in ("pay", "ship"):
         yield {0: DeltaToolCall(ASKED[-1][-1], '{"cents": 5}')}
         return
@@ -160,6 +162,80 @@ async def test_ag_ui_edits_without_a_flag_and_reconnects_with_a_new_run_id():
         for number, text in enumerate("aabb"):
             await a.post(a.body(a.message(text)) | {"runId": str(number)})
         assert await texts(chat) == ["b", "A2."]
+
+
+async def test_a_rejected_question_stays_in_the_history_but_fails_no_later_one():
+    async with served(Vercel, Counter) as (_, chat, _):
+        with pytest.raises(ModelHTTPError):
+            await chat.say("poison")
+        await chat.say("a")
+        assert (await texts(chat))[::2] == ["poison", "a"]
+
+
+async def test_a_reused_id_and_a_repeat_without_its_run_remove_nothing():
+    async with served(AgUi, Counter) as (cluster, chat, browser):
+        a = browser()
+        await a.post(a.body(a.message("a", "1")))
+        await a.post(a.body(a.message("b", "2")))
+        await a.post(a.body(*await a.history(), a.message("c", "1")))
+        for run in await cluster.hosts["a"].runs.list("web-*"):
+            await run.delete()
+        with pytest.raises(AssertionError, match="answered"):
+            await a.post(a.body(a.message("b", "2")))
+        assert (await texts(chat))[::2] == ["a", "b", "c"]
+
+
+class Moderated(Counter):
+    @quorate.durable
+    async def say(self, text):
+        return await super().say(f"<{text}>")
+
+    async def regenerate(self):
+        raise NotImplementedError
+
+
+async def test_the_buttons_go_through_the_say_of_a_subclass():
+    async with served(Vercel, Moderated) as (_, chat, browser):
+        a = browser()
+        await a.post(a.body(a.message("a")))
+        await a.replace(a.message("a"), "regenerate", "1")
+        await a.replace(a.message("b"), "edit", "2")
+        assert ASKED == [["<a>"], ["<a>"], ["<b>"]] and await texts(chat) == ["<b>", "A3."]
+
+
+async def test_a_late_repeat_of_an_edit_without_a_key_repeats_no_tool():
+    async with served(Vercel, Counter) as (_, chat, browser):
+        a = browser()
+        await a.post(a.body(a.message("a")))
+        await a.replace(a.message("pay"), "edit", "")
+        await a.post(a.body(a.message("later", "m2")))
+        await a.replace(a.message("pay"), "edit", "")
+        assert len(PAID) == 1 and "later" in await texts(chat)
+
+
+async def test_a_question_that_waits_in_the_queue_is_regenerated_with_its_files():
+    async with served(Vercel, Counter) as (cluster, chat, _):
+        for text in ("a", ["b", BinaryContent(b"image", media_type="image/png")]):
+            await cluster.hosts["a"].runs.start(chat.say(text))
+        await pause(1)
+        await chat.regenerate()
+        assert ASKED[-1][:2] == ["a", "A1."] and ASKED[-1][2][1].data == b"image"
+
+
+async def test_calls_that_race_with_a_replacement_lose_and_double_no_question():
+    async with served(Vercel, Counter) as (_, chat, _):
+        await chat.say("a")
+        await asyncio.gather(chat.regenerate(1), chat.regenerate(1), return_exceptions=True)
+        await asyncio.gather(chat.regenerate(1), chat.say("b"))
+        assert sorted((await texts(chat))[::2]) == ["a", "b"]
+
+
+async def test_a_page_from_before_the_upgrade_replaces_its_answer():
+    async with served(Vercel, Counter) as (cluster, chat, browser):
+        a, id_ = browser(), f"web-{app.digest('one', 'm1', ['a'])}-0"
+        await (await cluster.hosts["a"].runs.start(chat.say("a"), request_id=id_))
+        await a.replace(a.message("a"), "regenerate", "")
+        assert await texts(chat) == ["a", "A2."]
 
 
 async def test_history_offers_the_newest_and_warns_of_its_default_limit(monkeypatch, caplog):
