@@ -53,7 +53,13 @@ from quorate.hosts.ai.conversation import (
 from quorate.hosts.ai.delegation import Delegation, Specialist
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
-from quorate.hosts.ai.partial_answer import FAILED, STOPPED, Draft, has_unknown_outcome
+from quorate.hosts.ai.partial_answer import (
+    FAILED,
+    STOPPED,
+    Draft,
+    has_failed_specialist,
+    has_unknown_outcome,
+)
 from quorate.hosts.ai.question_ids import RETRIED, key_of, prompt_in, with_run
 from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
@@ -355,7 +361,20 @@ class Chat(Agent):
 
                 if problem := await in_turn(self._activation, "close draft", close):
                     log.warning("chat %r did not store an ended answer: %r", self.name, problem)
+                if run.is_cancelled():
+                    await self._note_harmless_specialists(run.id)
             raise
+
+    async def _note_harmless_specialists(self, run: str) -> None:
+        """Correct the draft for specialists that were stopped before they had started a tool."""
+
+        async def correct() -> None:
+            if (draft := await self.state.get(DRAFT)) and draft[0] == run:
+                event = partial_answer.with_calls_not_run(steps, draft[1])
+                await self.state.put(DRAFT, [run, event], consistency="strong")
+
+        if steps := await self._delegation.harmless_steps(run, self, self._quorate_companions):
+            await in_turn(self._activation, "correct draft", correct)
 
     async def _ask_model(
         self, prompt: files.Prompt, deps: object, conversation: Conversation, draft: Draft
@@ -564,6 +583,24 @@ class Chat(Agent):
             raise Refused("an unfinished tool call may have taken effect: send a new message")
         return not pending and bool(partial_answer.started_calls(draft[1]))
 
+    @shared
+    async def has_started_tools(self, run: str) -> bool:
+        """Check an answer for the chat whose specialist this is.
+
+        Args:
+            run: The ID of the answer's run.
+
+        Returns:
+            False if the answer has ended, and the conversation shows that it started no tool.
+
+        Raises:
+            Unavailable: The chat cannot be reached.
+        """
+        conversation = await self._transcript.visible()
+        if (position := conversation.find(key_of(run))) is None:
+            return True
+        return bool(partial_answer.started_calls(conversation.entries[position[2]].event))
+
     # --- replacing a question ---------------------------------------------------------------------
 
     def _find(self, conversation: Conversation, question: int | str | None) -> tuple[int, str, int]:
@@ -634,7 +671,7 @@ class Chat(Agent):
         for offset, entry in enumerate(conversation.entries[place:]):
             if offset and any(started(id_) > started(run) for _, id_ in entry.questions):
                 version = await self._append(entry.event)  # it has overtaken the replacement
-            elif has_unknown_outcome(entry.event):
+            elif has_unknown_outcome(entry.event) or has_failed_specialist(entry.event):
                 version = await self._append(partial_answer.only_calls(entry.event))
         return version
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
+from itertools import product
 from typing import Annotated, Any, Final, NamedTuple
 
 from pydantic import Field
@@ -20,17 +21,19 @@ from quorate.core import errors
 from quorate.core.tasks import start_task
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_scope
 from quorate.hosts.agents.runs.child_links import Link, links_of
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.output import EventChannel, StepOutput
 from quorate.hosts.agents.runs.replay.tasks import digest
-from quorate.hosts.agents.runs.rows import OVER, PIECES
+from quorate.hosts.agents.runs.rows import OVER, PIECES, STEPS, step_key
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.steps import emit
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.ai.event_writer import DELTA_CHARS_MAX, REDACTED, Stored, stored
 from quorate.hosts.ai.events import ApprovalRequest, TextDelta, ToolCall, ToolProgress, ToolResult
+from quorate.hosts.ai.partial_answer import SPECIALIST_EFFECTS
 from quorate.hosts.ai.public_errors import kind_of
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import in_turn
@@ -59,6 +62,13 @@ class Specialist(NamedTuple):
         name = fitting_id(f"{caller.name}/{self.name}")
         return caller.agents.get(self.cls, name, owner=caller.name, args=args)
 
+    async def may_have_effects(self, caller: Agent, run: str) -> bool:
+        """Return False if an ended answer of the specialist has certainly started no tool."""
+        with suppress(errors.QuorateError):
+            chat = without_start(self.proxy(caller))
+            return await chat.options(retry=AGAIN, timeout=CALL_S).has_started_tools(run)
+        return True
+
     def bound(self, caller: Agent) -> Tool[Any]:
         """Return the tool for one chat."""
 
@@ -72,7 +82,10 @@ class Specialist(NamedTuple):
             except FAILURES as error:
                 # The page shows this text, and the error's own may quote a provider or a secret.
                 text = f"The specialist did not finish ({kind_of(error)})."
-                raise ToolFailed(f"{text} Its tool calls may have taken effect.") from error
+                for child in scope.started if isinstance(scope, StepScope) else [""]:
+                    if not child or await self.may_have_effects(caller, child):
+                        text += SPECIALIST_EFFECTS
+                raise ToolFailed(text) from error
 
         return Tool(ask, name=self.name, description=self.cls.__doc__)
 
@@ -168,6 +181,22 @@ class Delegation:
         for link in self._answers(run):
             if (child := find_run(self._group, link.child)[1]).note:  # its result is a `Reply`
                 usage.incr(RunUsage(**Usage(*answer_of(self._group, child)[1])._asdict()))
+
+    async def harmless_steps(
+        self, run: str, caller: Agent, tools: Iterable[Specialist]
+    ) -> list[str]:
+        """Stop the specialists of an answer, and return the steps of those that started no tool."""
+        steps: list[str] = []
+        for tool, (_, link) in product(tools, links_of(self._group.machine, run)):
+            is_its_call = link.agent == tool.proxy(caller).name and f"/{tool.name}/" in link.step
+            if is_its_call and self._group.machine.kv_get(step_key(run, link.step), STEPS) is None:
+                child = self._runs.get(link.child)
+                with suppress(errors.QuorateError):
+                    await child.cancel()
+                    await child
+                if not await tool.may_have_effects(caller, link.child):
+                    steps.append(link.step)
+        return steps
 
     async def delete_runs(self) -> None:
         """Cancel and delete all runs of the chat, and their child answers."""

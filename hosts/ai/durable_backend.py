@@ -175,7 +175,7 @@ def _unserializable(error: Exception) -> UsageError:
     return UsageError(f"a result cannot be recorded: {error}")
 
 
-class _Again(Exception):
+class TransientModelError(Exception):
     """Marks a failed attempt that should be retried."""
 
 
@@ -228,9 +228,11 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
                     raise
                 asked_s = engine.model_error_retry_after(error, maximum=RETRY_AFTER_MAX_S)
                 await asyncio.sleep(asked_s or 0)
-                raise _Again(f"{type(error).__name__}: {error}") from error
+                raise TransientModelError(f"{type(error).__name__}: {error}") from error
 
-        again = Retry(config.tries, delay=config.delay, delay_max=config.delay_max, on=_Again)
+        again = Retry(
+            config.tries, delay=config.delay, delay_max=config.delay_max, on=TransientModelError
+        )
         return await step(_next_step("model" if asks else what), attempt, retry=again)
 
 

@@ -50,6 +50,7 @@ WITHHELD: Final = _Result(
 STOPPED: Final = "[The answer was stopped.]"
 FAILED: Final = "[The answer failed.]"
 REPLACED: Final = "[A replaced answer was interrupted during these tool calls.]"
+SPECIALIST_EFFECTS: Final = " Its tool calls may have taken effect."
 REJECTING_STATUSES: Final = (400, 413, 415, 422)
 Save = Callable[[Callable[[], Event]], Awaitable[BaseException | None]]
 """`Transcript.save_draft`, for this answer's run."""
@@ -186,6 +187,23 @@ def has_unknown_outcome(draft: Event) -> bool:
     """Return whether a tool of this draft has started and not returned."""
     notes = (part.content for part in started_calls(draft) if part.outcome == "interrupted")
     return any(note != WITHHELD.content for note in notes)  # a clipped note counts as unknown
+
+
+def has_failed_specialist(event: Event) -> bool:
+    """Return whether a specialist of this exchange has failed after it had started a tool."""
+    failures = (part.content for part in started_calls(event) if part.outcome == "failed")
+    return any(str(failure).endswith(SPECIALIST_EFFECTS) for failure in failures)
+
+
+def with_calls_not_run(steps: list[str], draft: Event) -> Event:
+    """Return a draft in which the interrupted calls of these steps have had no effect."""
+    messages = messages_of(draft)
+    for part in (part for message in messages for part in message.parts):
+        if type(part) is ToolReturnPart and part.content == UNKNOWN.content:
+            call = f"/{part.tool_name}/{part.tool_call_id}/call/"
+            if any(call in step for step in steps):
+                part.content = NOT_RUN.content
+    return {**exchange(messages), "unfinished": True}
 
 
 def only_calls(draft: Event) -> Event:

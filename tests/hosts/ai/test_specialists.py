@@ -11,6 +11,7 @@ import quorate
 from quorate import ai
 from quorate.hosts.agents.runs.output import StepOutput
 from quorate.hosts.ai import delegation
+from quorate.hosts.ai.partial_answer import NOT_RUN, SPECIALIST_EFFECTS, UNKNOWN
 from quorate.hosts.ai.state_quota import Room
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
@@ -35,9 +36,13 @@ async def broken() -> str:
     raise quorate.LimitExceeded("a secret")
 
 
+async def slow() -> None:
+    await pause(100)
+
+
 class Billing(ai.Chat):
     model = PARROT
-    tools = (pay, whose, broken)
+    tools = (pay, whose, broken, slow)
     ask_first = ("pay",)
     keep_state = True
 
@@ -262,3 +267,25 @@ async def test_a_chat_that_its_page_owns_keeps_its_conversation():
                 await chat.say(task("billing", "hello"))
                 assert len(await chat.history()) == count
             assert not await host.agents.list("ann*")
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize(("call", "note"), [(PAY, NOT_RUN), ("call slow {}", UNKNOWN)])
+async def test_a_stop_says_whether_the_specialist_had_started_a_tool(is_nested, call, note):
+    async with one_on_b(Front) as (cluster, chat):
+        text = task("office", task("billing", call)) if is_nested else task("billing", call)
+        run = await cluster.hosts["a"].runs.start(chat.say(text))
+        await pause(3)
+        await run.cancel()
+        await pause(2)
+        assert note.content in (await chat.history())[1].text
+        await chat.say("hello", replaces=1)
+        assert (len(await chat.history()) == 2) == (note is NOT_RUN)
+
+
+@pytest.mark.parametrize(("text", "has_effects"), [("fail", False), ("call broken {}", True)])
+async def test_a_failed_specialist_outlasts_an_edit_only_if_it_started_a_tool(text, has_effects):
+    async with one_on_b(Front) as (_, chat):
+        await chat.say(task("billing", text))
+        await chat.say("hello", replaces=1)
+        assert (SPECIALIST_EFFECTS in str(await chat.history())) == has_effects
