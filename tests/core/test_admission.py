@@ -6,7 +6,7 @@ import pytest
 
 from quorate.core.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded, Timeout
-from quorate.core.link_admission import LinkAdmission, LinkSpeed
+from quorate.core.link_admission import MEMORY_S, LinkAdmission, LinkSpeed
 
 
 def ticket(came_at, timeout_s=5, source="work"):
@@ -97,9 +97,11 @@ def test_one_stall_does_not_change_the_speed_of_a_link(samples_s, byte_s):
 
 def test_an_old_speed_is_forgotten():
     speed, now = measured(0.1, 0.1, 0.1)
-    assert speed.byte_s(now + 2) == 0
-    speed.observe(now + 2, now + 2.1, 1)
-    assert speed.byte_s(now + 2.1) == 0
+    assert speed.byte_s(now + MEMORY_S) > 0
+    now += MEMORY_S + 1
+    assert speed.byte_s(now) == 0
+    speed.observe(now, now + 0.1, 1)
+    assert speed.byte_s(now + 0.1) == 0
 
 
 def test_only_the_flow_that_a_link_refuses_leaves_room_and_only_for_a_while():
