@@ -62,13 +62,6 @@ class Specialist(NamedTuple):
         name = fitting_id(f"{caller.name}/{self.name}")
         return caller.agents.get(self.cls, name, owner=caller.name, args=args)
 
-    async def may_have_effects(self, caller: Agent, run: str) -> bool:
-        """Return False if an ended answer of the specialist has certainly started no tool."""
-        with suppress(errors.QuorateError):
-            chat = without_start(self.proxy(caller))
-            return await chat.options(retry=AGAIN, timeout=CALL_S).has_started_tools(run)
-        return True
-
     def bound(self, caller: Agent) -> Tool[Any]:
         """Return the tool for one chat."""
 
@@ -83,7 +76,7 @@ class Specialist(NamedTuple):
                 # The page shows this text, and the error's own may quote a provider or a secret.
                 text = f"The specialist did not finish ({kind_of(error)})."
                 for child in scope.started if isinstance(scope, StepScope) else [""]:
-                    if not child or await self.may_have_effects(caller, child):
+                    if not child or await _may_have_effects(self.proxy(caller), child):
                         text += SPECIALIST_EFFECTS
                 raise ToolFailed(text) from error
 
@@ -113,6 +106,13 @@ def specialist(cls: type[Agent], name: str) -> Specialist:
             f"invalid tool name {name!r:.80}: use 1 to 64 letters, digits, _ or -"
         )
     return Specialist(cls, name)
+
+
+async def _may_have_effects(chat: Any, run: str) -> bool:
+    """Return False if an ended answer of a specialist has certainly started no tool."""
+    with suppress(errors.QuorateError):
+        return await without_start(chat).options(retry=AGAIN, timeout=CALL_S).has_started_tools(run)
+    return True
 
 
 def _prefix(child: str) -> str:
@@ -194,7 +194,7 @@ class Delegation:
                 with suppress(errors.QuorateError):
                     await child.cancel()
                     await child
-                if not await tool.may_have_effects(caller, link.child):
+                if not await _may_have_effects(tool.proxy(caller), link.child):
                     steps.append(link.step)
         return steps
 
