@@ -28,7 +28,9 @@ async def hand_over_stores(runtime: Runtime, until: float) -> None:
     if runtime.stores.replica.stores():
         await runtime.stores.parts.request_handler.forward.announce_stop(sorted(members - {me}))
     left_s = max(STOP_WAIT_MIN_S, until - runtime.clock.monotonic())
-    if short := await find_shortage(runtime, me, members - {me}, left_s):
+    short = await find_shortage(runtime, me, members - {me}, left_s)
+    # It may have learnt of its removal meanwhile, which had already passed on the data.
+    if short and not runtime.group.is_removed():
         runtime.stores.on_problem(
             f"this host is stopping although {short.what}. That data is unavailable until this "
             "host returns, so keep its data folder"

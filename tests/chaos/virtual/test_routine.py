@@ -34,12 +34,13 @@ def test_a_seed_holds(seed, hosts):
 
 @pytest.mark.parametrize(
     ("seed", "seconds"),
-    [(7100046, 10.0), (7100242, 31.0), (7200047, 10.0), (7300249, 70.0)],
+    [(7100046, 10.0), (7100242, 31.0), (7200047, 10.0), (7300249, 70.0), (7800096, 70.0)],
     ids=[
         "a new member replays old configurations",
         "a host returns as its absence is reported",
         "a host stops again soon after its return",
         "a leader is surveyed just after its removal",
+        "a leader stops before it has learnt of its removal",
     ],
 )
 def test_a_seed_that_found_a_fault_holds(seed, seconds):
