@@ -69,7 +69,7 @@ check: $(READY) ## lint, format, strict types, layer rules, the documentation si
 
 # The modules that call the operating system are also checked against the API of macOS.
 SYSTEM_CODE := $(addprefix quorate/,core/platform.py core/clock.py core/forks.py \
-	core/storage/folder.py core/storage/redo_files.py core/wire/accept.py core/wire/outbound.py \
+	core/storage/folder.py core/storage/redo_files.py core/wire/accept.py core/wire/dialler.py \
 	hosts/admin/listener.py hosts/agents/placement/load.py hosts/backup/atomic_save.py hosts/queues/sigterm.py)
 check-types:
 	$(PY) -m basedpyright

@@ -18,6 +18,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.forks import keep_from_children
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.wire import address as addresses
+from quorate.core.wire.dialler import prepare
 from quorate.core.wire.frames import (
     FROM_DIALLER,
     Decoder,
@@ -39,7 +40,6 @@ from quorate.core.wire.handshake import (
     encode_reason,
 )
 from quorate.core.wire.mesh_state import write_if_open
-from quorate.core.wire.outbound import prepare
 from quorate.core.wire.pacer import FIRST_MARK
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.tls import certified_ids

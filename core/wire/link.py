@@ -18,6 +18,8 @@ from typing import Final
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import shield, start_task
 from quorate.core.wire import outbound
+from quorate.core.wire.address import parse
+from quorate.core.wire.dialler import Resolver
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame
 from quorate.core.wire.handshake import NONCE_BYTES, AuthenticatedPeer, Code, Dialler, Refusal
 from quorate.core.wire.limits import SOCKET_BYTES, Lane
@@ -74,7 +76,7 @@ class Link:
         self._wake = asyncio.Event()
         self._writable: list[tuple[Lane, asyncio.Future[bool]]] = []
         self._task: asyncio.Task[None] | None = None
-        self._resolver = outbound.Resolver(self.shared.loop)
+        self._resolver = Resolver()
 
     # --- sending ------------------------------------------------------------------------------
 
@@ -258,7 +260,8 @@ class Link:
             async with asyncio.timeout(seconds) as self._dialling:
                 await outbound.connect(address, self._resolver, connection, self.shared)
         except TimeoutError:
-            raise TimeoutError(f"no connection to {address} within {seconds} s") from None
+            hint = self._resolver.timeout_hint(parse(address)[0])
+            raise TimeoutError(f"no connection to {address} within {seconds} s{hint}") from None
         except OSError as error:
             raise OSError(f"cannot connect to {address}: {error}") from error
         finally:

@@ -25,15 +25,14 @@ from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
 import aiohttp
-from aiohttp.abc import ResolveResult
+from aiohttp.abc import AbstractResolver, ResolveResult
 
 from quorate.core import platform, typed
 from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
-from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
-from quorate.core.wire.outbound import look_up, prepare
+from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket
 from quorate.core.wire.tls import explain_failures
 from quorate.hosts.client import frames
 from quorate.hosts.client.auth_failures import RejectedHosts
@@ -243,6 +242,7 @@ class Dialler:
         self, hosts: str, token: str | None, ca: str | Path | None, silence_s: float, discover: bool
     ) -> None:
         self._discover = discover
+        self._resolver = Resolver()
         self._learned: list[Address] = []
         self.refusals = RejectedHosts()
         self._addresses = addresses_of(hosts, tls=ca is not None)
@@ -301,7 +301,7 @@ class Dialler:
                     async with asyncio.timeout(self.silence_s):
                         found = await self._greeted(address, revision)
                 except (OSError, UnicodeError, aiohttp.ClientError, QuorateError) as error:
-                    failed[address] = _explained(error)
+                    failed[address] = self._explain(address, error)
                     if _is_refusal(error):
                         self.refusals.on_refused(str(address), str(failed[address]))
                         # A certificate need not be valid for an address that was only discovered.
@@ -317,12 +317,18 @@ class Dialler:
                     known = {str(one) for one in addresses}
                     addresses += [one for one in found.peers if str(one) not in known]
                 await found.close()
-        reasons = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
+        reasons = "; ".join(f"{at}: {why}" for at, why in failed.items())
         self.refusals.on_no_host(asyncio.get_running_loop().time(), refused=refused and or_cut_off)
         is_wrong = any(isinstance(why, ConfigError) for why in failed.values())
         raise (ConfigError if is_wrong else NotCommitted)(f"no host can be reached ({reasons})")
 
+    def _explain(self, address: Address, error: Exception) -> Exception:
+        hint = self._resolver.timeout_hint(address.name)
+        return _explained(error) if str(error) else NotCommitted(f"no answer{hint}")
+
     async def _resolved(self, failed: dict[Address, Exception]) -> list[Address]:
+        for address in (*self._addresses, *self._learned):  # slow lookups then overlap
+            self._resolver.refresh(address.name)
         found: list[Address] = []
         for address in self._addresses:
             if not address.many:
@@ -330,16 +336,19 @@ class Dialler:
                 continue
             try:
                 async with asyncio.timeout(self.silence_s):
-                    rows = await look_up(asyncio.get_running_loop(), address.name, address.port)
-                found += [address._replace(ip=str(row[4][0])) for row in rows]
-            except (OSError, UnicodeError) as error:
-                failed[address] = error
+                    ips = await self._resolver.resolve(address.name)
+                found += [address._replace(ip=ip) for ip in ips]
+            except OSError as error:
+                failed[address] = self._explain(address, error)
         return found
 
     async def _greeted(self, address: Address, revision: int) -> Connection:
         if self._http is None:
             connector = aiohttp.TCPConnector(
-                resolver=_Resolver(), use_dns_cache=False, socket_factory=_socket
+                resolver=_AiohttpResolver(self._resolver),
+                use_dns_cache=False,
+                happy_eyeballs_delay=NEXT_ADDRESS_S,
+                socket_factory=new_socket,
             )
             self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
         if address.tls and self._tls is None:
@@ -386,21 +395,23 @@ class Dialler:
             await self._last.close()
         if self._http is not None:
             await self._http.close()
+        await self._resolver.close()
 
 
-class _Resolver(aiohttp.ThreadedResolver):
-    """Also resolves names while the interpreter exits; see `look_up`."""
+class _AiohttpResolver(AbstractResolver):
+    def __init__(self, resolver: Resolver) -> None:
+        self._resolver = resolver
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
-        with suppress(RuntimeError):
-            return await super().resolve(host, port, family)
-        rows = await look_up(asyncio.get_running_loop(), host, port)
         return [
-            ResolveResult(hostname=host, host=ip, port=port, family=ip_family, proto=proto, flags=0)
-            for ip_family, _, proto, _, (ip, *_) in rows
+            ResolveResult(hostname=host, host=ip, port=port, family=family_of(ip), proto=0, flags=0)
+            for ip in await self._resolver.resolve(host)
         ]
+
+    async def close(self) -> None:
+        """Do nothing, because the `Dialler` owns the resolver."""
 
 
 def _tls_context(ca: str | Path | None) -> ssl.SSLContext:
@@ -409,13 +420,6 @@ def _tls_context(ca: str | Path | None) -> ssl.SSLContext:
 
 
 _system_tls_context = cache(_tls_context)  # loading the system's authorities is slow
-
-
-def _socket(found: tuple[Any, ...]) -> socket.socket:
-    made = socket.socket(*found[:3])
-    keep_from_children(made)
-    prepare(made)  # calls then wait in the client, where they can be refused or dropped
-    return made
 
 
 async def _no_redirect(
@@ -446,6 +450,8 @@ def _explained(error: Exception) -> Exception:
         return ConfigError(str(error.certificate_error))
     if isinstance(error, aiohttp.ClientConnectorSSLError):
         return NotCommitted(str(cast("OSError", error).strerror))
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        return error.os_error
     if isinstance(error, aiohttp.ServerDisconnectedError):
         return NotCommitted("it closed the connection (if it serves HTTPS, use https:// or ca=)")
     if isinstance(error, aiohttp.ClientResponseError):

@@ -10,7 +10,7 @@ import asyncio
 from typing import Final
 
 from quorate.core.wire import address as addresses
-from quorate.core.wire.outbound import Resolver
+from quorate.core.wire.dialler import Resolver
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import HOST_ID
 
@@ -21,7 +21,7 @@ HOSTS_MAX: Final = 64
 
 async def discover(runtime: Runtime, name: str) -> None:
     """Resolve `name` ("name:port") with backoff, for as long as the host runs."""
-    resolver, pause_s = Resolver(runtime.loop), CHECK_S
+    resolver, pause_s = Resolver(), CHECK_S
     try:
         while True:
             if _misses_somebody(runtime):
@@ -48,11 +48,12 @@ async def _resolve_peers(
     runtime: Runtime, resolver: Resolver, name: str
 ) -> tuple[dict[str, str], str]:
     """Return the address of each host by ID, and the reason why some may be missing."""
+    host, port = addresses.parse(name)
     try:
-        targets = await resolver.resolve(*addresses.parse(name))
+        ips = await resolver.resolve(host)
     except OSError as error:
         return {}, str(error)
-    places = sorted({addresses.join(host, port) for _, host, port in targets})
+    places = sorted({addresses.join(ip, port) for ip in ips})
     if len(places) > HOSTS_MAX:
         return {}, f"it resolves to {len(places)} addresses, but the limit is {HOSTS_MAX}"
     mesh = runtime.mesh

@@ -13,8 +13,8 @@ from quorate.chaos.virtual.nemesis import FaultSpec
 from quorate.chaos.virtual.network import LinkProfile
 from quorate.chaos.virtual.options import Options
 from quorate.core.errors import UsageError
+from quorate.core.wire.dialler import NOT_SENT_BYTES
 from quorate.core.wire.limits import WireLimits
-from quorate.core.wire.outbound import NOT_SENT_BYTES
 
 LIVENESS = "liveness"
 WARM_UP_S = 4.0

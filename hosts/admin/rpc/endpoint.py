@@ -18,7 +18,7 @@ from aiohttp import WSMsgType, web
 from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
 from quorate.core.tasks import start_task
 from quorate.core.wire.address import join
-from quorate.core.wire.outbound import prepare
+from quorate.core.wire.dialler import prepare
 from quorate.hosts.admin.audit import TRACE
 from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.admin.rpc.connection import CallHandler

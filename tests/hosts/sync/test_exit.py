@@ -10,7 +10,7 @@ from tests.live.examples_support import MAX_WAIT_S
 pytestmark = pytest.mark.processes
 PROGRAM = """
 import asyncio, sys, threading, quorate
-from quorate.core.wire.outbound import Resolver
+from quorate.core.wire.dialler import Resolver
 
 async def work():
     async with quorate.connect(sys.argv[1], timeout=20, silence=20, discover=False) as client:
@@ -18,7 +18,7 @@ async def work():
         threading.main_thread().join()
         await client._parts.link.connection.close()
         print(await client.kv.get("exit"))
-        print(bool(await Resolver(asyncio.get_running_loop()).resolve("localhost", 1)))
+        print(bool(await Resolver().resolve("localhost")))
 
 connected = threading.Event()
 threading.Thread(target=asyncio.run, args=[work()]).start()
