@@ -1,7 +1,9 @@
 """The admin API's audit log and counters: every administrative change, and every refusal.
 
-A log line gives the role, the source address and the operation, and never a token, a value or an
-argument. Lines that an unauthenticated client can cause are rate-limited, followed by a count of
+A log line gives the name and role of the token, the source address and the operation, and never a
+secret, a value or an argument.
+
+Lines that an unauthenticated client can cause are rate-limited, followed by a count of
 the suppressed ones.
 """
 

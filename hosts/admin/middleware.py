@@ -9,7 +9,6 @@ error in a write. Writes and refusals are logged through `AuditLog`.
 from __future__ import annotations
 
 import asyncio
-import hmac
 import ipaddress
 import logging
 from collections.abc import Awaitable, Callable, Mapping
@@ -34,17 +33,18 @@ from quorate.hosts.admin.parsing import (
 )
 from quorate.hosts.admin.problems import plain, problem
 from quorate.hosts.admin.responses import refuse
+from quorate.hosts.admin.tokens import Tokens
 from quorate.hosts.admin.trace_context import traced
 from quorate.hosts.api.cluster import admin_address_of
 from quorate.hosts.api.operation import Operation
 from quorate.hosts.host import Host
-from quorate.hosts.settings.roles import Role, demand
+from quorate.hosts.settings.roles import Token, demand
 
 log = logging.getLogger("quorate.admin")
 
 CLIENT_CONNECTIONS: web.AppKey[ClientConnections] = web.AppKey("guests")
-ROLE: web.RequestKey[Role] = web.RequestKey("role")
-"""The caller's role; absent if unauthenticated. Without configured tokens it is `admin`."""
+TOKEN: web.RequestKey[Token] = web.RequestKey("token")
+"""The caller's token; absent if unauthenticated. An open API gives an empty one of `admin`."""
 SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
 GRACE_S = 0.5
 """The middleware's deadline is this much later than the host's, which gives a better error."""
@@ -66,7 +66,7 @@ def without_port(host: str) -> str:
     return name if colon and port.isdigit() and not host.endswith("]") else host
 
 
-def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> Any:
+def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
     """Return the middleware. `operations` is keyed by route name."""
 
     @web.middleware
@@ -81,7 +81,7 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
                 response.force_close()
             return response
         finally:
-            client_connections.end(visit, known=ROLE in request)
+            client_connections.end(visit, known=TOKEN in request)
 
     async def let_in(request: web.Request, handler: Next) -> web.StreamResponse:
         operation = operations.get(request.match_info.route.name or "")
@@ -108,9 +108,7 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
             end = response.status
             return response
         finally:
-            who = "with the token" if tokens else "without a token"
-            if len(tokens) > 1:
-                who += f" of {request[ROLE]}"
+            who = f"with {request[TOKEN]}" if tokens.accepted else "without a token"
             request.app[TRACE].order(request, operation.name, who, end)
 
     async def answer(
@@ -120,7 +118,8 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
             if operation is None:
                 return await handler(request)
             if operation.stream or (operation.events and wants_events(request)):
-                return await idempotency.checked(request, operation, handler)
+                with tokens.streaming(request[TOKEN], lambda: _disconnect(request)):
+                    return await idempotency.checked(request, operation, handler)
             request[OPERATION_TIMEOUT_S] = operation.timeout_s
             with _counted(request, operation):
                 async with asyncio.timeout(timeout_s(request) + GRACE_S):
@@ -140,6 +139,12 @@ def guard(tokens: Mapping[Role, str], operations: Mapping[str, Operation]) -> An
     return gate
 
 
+def _disconnect(request: web.Request) -> None:
+    if request.transport is not None:
+        request.app[TRACE].refused(request, f"{request[TOKEN]}, which was removed")
+        request.transport.abort()
+
+
 def _counted(request: web.Request, operation: Operation) -> AbstractContextManager[None]:
     """Return the context of a request, which may refuse a write with `Overloaded`."""
     if request.method in SAFE:
@@ -150,7 +155,7 @@ def _counted(request: web.Request, operation: Operation) -> AbstractContextManag
 
 
 def _stranger(
-    request: web.Request, tokens: Mapping[Role, str], operation: Operation | None
+    request: web.Request, tokens: Tokens, operation: Operation | None
 ) -> web.Response | None:
     """Check the origin and authenticate the caller. Return a refusal, or None on success."""
     trace = request.app[TRACE]
@@ -160,19 +165,18 @@ def _stranger(
         return refuse(
             plain(403, "ForeignOrigin", f"cross-origin requests from {origin} are refused")
         )
-    if not tokens:
+    if not tokens.accepted:
         if not is_loopback(without_port(request.host)):
             trace.refused(request, f"the foreign host name {request.host!r:.100}")
             return refuse(
                 plain(403, "ForeignHost", "without a token only loopback names are served")
             )
-        request[ROLE] = "admin"
+        request[TOKEN] = Token(b"", "admin")
         return None
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
-    for role, token in tokens.items():
-        if scheme.lower() == "bearer" and same(given.strip(" "), token):
-            request[ROLE] = role
-            return None
+    if scheme.lower() == "bearer" and (token := tokens.find(given.strip(" "))):
+        request[TOKEN] = token
+        return None
     if operation is not None and operation.open:
         return None
     trace.refused(request, "a wrong token" if given else "no token")
@@ -183,17 +187,12 @@ def _stranger(
 def _forbidden(request: web.Request, operation: Operation) -> web.Response | None:
     """Return a refusal if the caller's role is insufficient (RFC 6750, 3.1), or else None."""
     try:
-        demand(operation.needs, request[ROLE], f"{request.method} {request.path:.100}")
+        demand(operation.needs, request[TOKEN].role, f"{request.method} {request.path:.100}")
     except Forbidden as error:
-        request.app[TRACE].refused(request, f"the token of {request[ROLE]}")
+        request.app[TRACE].refused(request, str(request[TOKEN]))
         challenge = f'Bearer error="insufficient_scope", scope="{operation.needs}"'
         return refuse(problem(error), {"WWW-Authenticate": challenge})
     return None
-
-
-def same(given: str, token: str) -> bool:
-    """Compare two strings in constant time. `given` may contain undecodable bytes."""
-    return hmac.compare_digest(given.encode("utf-8", "surrogateescape"), token.encode())
 
 
 def _unclear(request: web.Request) -> str | None:

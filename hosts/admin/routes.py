@@ -13,7 +13,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.admin import parsing
 from quorate.hosts.admin.audit import FIELDS
 from quorate.hosts.admin.json_values import from_json, parse, parse_field, to_json
-from quorate.hosts.admin.middleware import ROLE
+from quorate.hosts.admin.middleware import TOKEN
 from quorate.hosts.admin.responses import ok
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import RAW, Field, plain
@@ -51,7 +51,7 @@ async def _serve(operation: Operation, own: Any, http: web.Request) -> web.Strea
     request = await _request(operation, http)
     call = Call(
         http.app[parsing.HOST],
-        http.get(ROLE, "read"),
+        http[TOKEN].role if TOKEN in http else "read",
         parsing.timeout_s(http) if operation.reads_timeout else parsing.TIMEOUT_DEFAULT_S,
         parsing.request_id(http),
         lambda: http.transport is not None,

@@ -31,16 +31,18 @@ from quorate.hosts.admin.responses import name_server, ok
 from quorate.hosts.admin.routes import handler_of, pattern_of
 from quorate.hosts.admin.rpc import endpoint
 from quorate.hosts.admin.rpc.heartbeats import Heartbeats
+from quorate.hosts.admin.tokens import Tokens
 from quorate.hosts.admin.trace_context import name_trace
 from quorate.hosts.api import table
 from quorate.hosts.host import Host
-from quorate.hosts.settings.roles import Role, tokens_by_role
+from quorate.hosts.settings.roles import tokens_by_role
 
 log = logging.getLogger("quorate.admin")
 
 OPERATIONS = tuple(table.operations().values())
 CONNECTIONS_MAX = 1024
 TICK_S = 10.0
+TOKENS_TICK_S = 0.5
 SHUTDOWN_S = 1.0
 LINGER_S = 0.25
 """A draining server waits this long for one more request on the connections that are idle."""
@@ -57,7 +59,7 @@ async def page(request: web.Request, *_: object) -> web.Response:
 
 def application(
     host: Host,
-    tokens: Mapping[Role, str],
+    tokens: Tokens,
     connections_max: int = CONNECTIONS_MAX,
     certificates: Certificates | None = None,
 ) -> web.Application:
@@ -98,9 +100,17 @@ class AdminServer:
     listener: Listener
     address: str
     certificates: Certificates | None
+    tokens: Tokens
 
     def __post_init__(self) -> None:
         self._ticking = asyncio.get_running_loop().call_soon(self._tick)
+        self._reloading = asyncio.get_running_loop().call_soon(self._reload_tokens)
+
+    def _reload_tokens(self) -> None:
+        if self.tokens.files:
+            loop = asyncio.get_running_loop()
+            self._reloading = loop.call_later(TOKENS_TICK_S, self._reload_tokens)
+            self.tokens.on_tick()
 
     def _tick(self) -> None:
         if self.certificates is not None:
@@ -138,6 +148,7 @@ class AdminServer:
     async def close(self) -> None:
         """Stop listening, end the open watches, and shut down the server."""
         self._ticking.cancel()
+        self._reloading.cancel()
         await self.listener.close()
         for task in list(self.app[streams.OPEN]):
             task.cancel()
@@ -183,14 +194,14 @@ async def start_server(
             and there is no token.
     """
     name, number = split_address(address)
-    by_role = tokens_by_role(token, tokens or {})
-    if not by_role and not is_loopback(name):
+    all_tokens = Tokens(tokens_by_role(token, tokens or {}), host.settings.admin_token_files)
+    if not all_tokens.accepted and not is_loopback(name):
         raise ConfigError(
             f"admin address {address!r} is not a loopback address and there is no token: "
             "give one (--admin-token-file), or listen on 127.0.0.1"
         )
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
-    app = application(host, by_role, descriptors_for(connections_max), certificates)
+    app = application(host, all_tokens, descriptors_for(connections_max), certificates)
     runner = web.AppRunner(
         app,
         access_log=None,
@@ -221,4 +232,4 @@ async def start_server(
             "token; give it a certificate (--admin-tls-cert, --admin-tls-key)",
             shown,
         )
-    return AdminServer(runner, app, listener, shown, certificates)
+    return AdminServer(runner, app, listener, shown, certificates, all_tokens)

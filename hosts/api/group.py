@@ -15,7 +15,7 @@ CLIENT_CALLS = (
     ClientCall("group.identity", handler="group_identity:identity"),
     ClientCall("group.leader"),
     ClientCall("group.propose", writes=True),
-    ClientCall("group.forget", role="operate"),
+    ClientCall("group.forget", role="application"),
     ClientCall("group.time", handler="group:read_time"),
     ClientCall("group.read"),
     ClientCall("group.ready"),
@@ -23,5 +23,5 @@ CLIENT_CALLS = (
     ClientCall("group.watch_keys"),
     ClientCall("group.granted"),
     ClientCall("group.elected"),
-    ClientCall("leases.renew", role="operate"),
+    ClientCall("leases.renew", role="application"),
 )

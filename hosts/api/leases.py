@@ -13,6 +13,7 @@ from msgspec import UNSET, Struct, UnsetType
 from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LeaseId, Seconds
+from quorate.hosts.api.host_resources import check_leases
 from quorate.hosts.api.operation import Command, Operation
 
 if TYPE_CHECKING:
@@ -40,9 +41,10 @@ class Revoked(Struct):
     revoked: LeaseId
 
 
-def _lease_id(request: OneLease) -> int:
+def _lease_id(call: Call, request: OneLease) -> int:
     if not re.fullmatch("[0-9]{1,19}", request.lease):
         raise UsageError(f"lease {request.lease!r:.60}: expected an ID returned by POST /v1/leases")
+    check_leases(call.role, call.host, [int(request.lease)])
     return int(request.lease)
 
 
@@ -93,7 +95,7 @@ async def keep(call: Call, request: OneLease) -> Lease:
 
     This restarts its TTL. Returns 404 if the lease has ended.
     """
-    lease = _lease_id(request)
+    lease = _lease_id(call, request)
     if not await call.host.leases.keep(lease, call.timeout):
         raise NotFound(f"lease {lease} is gone")
     return Lease(str(lease))
@@ -114,7 +116,7 @@ async def revoke(call: Call, request: OneLease) -> Revoked:
     from quorate.core.group.leases import THING
     from quorate.core.machine import commands, results
 
-    lease = _lease_id(request)
+    lease = _lease_id(call, request)
     result = await _propose(call, f"{THING}\0{lease}", commands.lease_revoke(lease))
     results.raise_for(result, f"lease {lease}")
     return Revoked(str(lease))

@@ -22,6 +22,12 @@ PARAMETER = re.compile(r"\{(\w+)(\+?)\}")
 WAITING = frozenset({"timeout", "wait_for", "durable"})
 """Query parameters that only control what a request waits for. A retry may change them."""
 
+APPLICATION_RESOURCES = (
+    *("kv", "leases", "group", "store", "stores", "agents", "run", "runs", "queues", "jobs"),
+    *("topic", "topics", "limits", "breakers"),
+)
+"""The first words of the operations and client calls that leave the cluster itself unchanged."""
+
 DRAIN_TIMEOUT_S = 30.0
 """The default timeout of the operations that wait for running steps."""
 REMOVE_TIMEOUT_S = 2 * DRAIN_TIMEOUT_S
@@ -29,6 +35,13 @@ REMOVE_TIMEOUT_S = 2 * DRAIN_TIMEOUT_S
 Transport = Literal["python", "client", "command"]
 Handler = Callable[[Any, Any], Awaitable[Any]]
 """async (call, request) -> response"""
+
+
+def default_role(name: str, *, writes: bool) -> Role:
+    """Return the role that an operation or a client call needs, unless it declares another."""
+    if not writes:
+        return "read"
+    return "application" if name.partition(".")[0] in APPLICATION_RESOURCES else "operate"
 
 
 class Argument:
@@ -86,7 +99,7 @@ class ClientCall(Struct, frozen=True):
     writes: bool = False
     """Whether the call is audited, and has an unknown outcome if its answer is lost."""
     role: Role | None = None
-    """The required role. The default is `operate` for writes and `read` for everything else."""
+    """The required role. See `default_role`."""
     handler: str = ""
     """The "module:function" in `hosts/admin/rpc`. The default is the last word of the name,
     in the module that the resource names in `CLIENT_HANDLERS`."""
@@ -110,7 +123,7 @@ class Operation(Struct, dict=True):
     """The reason for each transport that lacks this operation."""
 
     role: Role | None = None
-    """The required role. The default is `operate` for writes and `read` for everything else."""
+    """The required role. See `default_role`."""
     audited: bool = True
     """False for a routine write, which is omitted from the audit log and takes no request ID."""
     needs_majority: bool = True
@@ -168,7 +181,7 @@ class Operation(Struct, dict=True):
     @property
     def needs(self) -> Role:
         """The lowest role that may call this operation."""
-        return self.role or ("operate" if self.writes else "read")
+        return self.role or default_role(self.name, writes=self.writes)
 
     @property
     def identifier(self) -> str:

@@ -42,9 +42,9 @@ JOBS, JOB = f"{QUEUE}/jobs", f"{QUEUE}/jobs/{{id}}"
 
 CLIENT_HANDLERS = "queues"
 CLIENT_CALLS = (
-    ClientCall("jobs.take", role="operate"),
-    ClientCall("jobs.turn", role="operate"),
-    ClientCall("jobs.announce", role="operate"),
+    ClientCall("jobs.take", role="application"),
+    ClientCall("jobs.turn", role="application"),
+    ClientCall("jobs.announce", role="application"),
     ClientCall("jobs.exchange", writes=True),
     ClientCall("jobs.settle", writes=True),
     # A host with this call supports all verbs.

@@ -560,6 +560,7 @@ async def retention(call: Call, request: Empty) -> RunRetention:
 @Operation(
     "runs.set_retention",
     "PUT /v1/run-retention",
+    role="operate",  # a short retention deletes every ended run
     python="Runs.set_retention",
     command=Command("run set-retention", show=_show_retention),
 )

@@ -49,8 +49,8 @@ WEEK_S: Final = 7 * 24 * 3600
 CLIENT_HANDLERS = "topics"
 CLIENT_CALLS = (
     ClientCall("topic.info"),
-    ClientCall("topic.wait", role="operate"),
-    ClientCall("topic.round", role="operate", handler="topics:run_round"),
+    ClientCall("topic.wait", role="application"),
+    ClientCall("topic.round", role="application", handler="topics:run_round"),
 )
 
 

@@ -183,7 +183,7 @@ class AdminClient:
                         failed[place] = Problem({**problem.body, "detail": detail})
                         continue
                     # A rejection here does not rule out an earlier attempt.
-                    if not problem.unavailable:
+                    if not problem.unavailable and problem.body.get("status") != 401:
                         raise doubt or problem from None
                     failed[place] = problem
                     if request.method != "GET" and problem.outcome != "not_applied":

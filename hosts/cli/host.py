@@ -27,10 +27,10 @@ async def run(args: argparse.Namespace) -> int:
     values.setdefault("tune_interpreter", True)  # The process runs only this host.
     host = Host(values.pop("id"), **values)
     logs.set_up(host.id, args.log_level, args.log_format, host.settings.agents)
-    name_open_files(secret_files(args))
     settings = host.settings
-    is_open = settings.admin is not None and not (settings.admin_token or settings.admin_tokens)
-    if is_open and os.environ.get("QUORATE_TOKEN"):
+    name_open_files([*dict.fromkeys([*secret_files(args), *settings.admin_token_files.values()])])
+    has_token = settings.admin_token or settings.admin_tokens or settings.admin_token_files
+    if settings.admin is not None and not has_token and os.environ.get("QUORATE_TOKEN"):
         logging.getLogger("quorate").warning(
             "the admin API needs no token, because a host ignores QUORATE_TOKEN: use "
             "--admin-token-file"

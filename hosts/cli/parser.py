@@ -240,15 +240,10 @@ def _host(commands: Subparsers) -> None:
     )
     token = host.add_mutually_exclusive_group()
     token.add_argument("--token", help="the admin API's bearer token (visible to `ps`)")
-    token.add_argument(
-        "--admin-token-file", metavar="FILE", help="read the admin API's bearer token from a file"
-    )
-    host.add_argument("--read-token-file", metavar="FILE", help="a file with a read-only token")
-    host.add_argument(
-        "--operate-token-file",
-        metavar="FILE",
-        help="a file with a token for everything except membership changes and backups",
-    )
+    for role in ("admin", "operate", "application", "read"):
+        (token if role == "admin" else host).add_argument(
+            f"--{role}-token-file", metavar="FILE", help=f"a file with tokens of the role `{role}`"
+        )
     host.add_argument("--admin-tls-cert", metavar="FILE", help="the admin API's certificate (PEM)")
     host.add_argument("--admin-tls-key", metavar="FILE", help="the admin API's private key (PEM)")
     host.add_argument(

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 from typing import Any, cast
 
 from quorate.core.errors import ConfigError
 from quorate.core.wire.auth import SharedSecret
 from quorate.hosts.settings.config import SECRETS, load_toml
-from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
-from quorate.hosts.settings.text_files import read_bytes, text_of
+from quorate.hosts.settings.roles import ROLES, read_secret_file, read_token_file
+from quorate.hosts.settings.text_files import text_of
 from quorate.hosts.settings.value_checks import refuse_credentials
 
 PLAIN = (
@@ -65,29 +64,39 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
 
 def _gather_tokens(args: argparse.Namespace, values: dict[str, Any]) -> None:
     """Merge the tokens. An option overrides only the file's token for the same role."""
-    if not isinstance(values.get("admin_tokens", {}), dict):
-        raise ConfigError(f"{args.config}: admin_tokens must be a table of tokens, by role")
-    has_table = "admin_tokens" in values
+    for setting in ("admin_tokens", "admin_token_files"):
+        if not isinstance(values.get(setting, {}), dict):
+            raise ConfigError(f"{args.config}: {setting} must be a table, by role")
+    table = next((name for name in ("admin_tokens", "admin_token_files") if name in values), "")
     tokens = cast("dict[str, Any]", values.pop("admin_tokens", {}))
-    admin = read_token(args.admin_token_file) if args.admin_token_file else args.token
-    if admin is not None:
-        values["admin_token"] = admin
-        tokens.pop("admin", None)
-    for role, file in (("read", args.read_token_file), ("operate", args.operate_token_file)):
-        if file is not None:
-            tokens[role] = read_token(file)
+    files = cast("dict[str, Any]", values.pop("admin_token_files", {}))
+    given = {} if args.token is None else {"admin": args.token}
+    paths = _token_files(args)
+    for role, path in paths.items():  # read now, because a pipe can be read only once
+        given[role] = read_token_file(path).strip()
+    tokens |= given
+    if "admin" in given:
+        values["admin_token"] = tokens.pop("admin")
+    files = {role: path for role, path in files.items() if role not in given}
+    files |= {role: path for role, path in paths.items() if os.path.isfile(path)}
+    if files:
+        values["admin_token_files"] = files
     if tokens:
         values["admin_tokens"] = tokens
-    elif has_table and "admin_token" not in values:
+    elif table and not files and "admin_token" not in values:
         raise ConfigError(
-            f"{args.config}: admin_tokens is empty, which would leave the admin API open: add a "
+            f"{args.config}: {table} is empty, which would leave the admin API open: add a "
             "token, or remove the table"
         )
 
 
+def _token_files(args: argparse.Namespace) -> dict[str, str]:
+    return {role: path for role in ROLES if (path := getattr(args, f"{role}_token_file"))}
+
+
 def secret_files(args: argparse.Namespace) -> list[str]:
     """Return the files named by these options that contain a secret."""
-    files = [args.secret_file, args.admin_token_file, args.read_token_file, args.operate_token_file]
+    files = [args.secret_file, *_token_files(args).values()]
     if args.config and any(name in load_toml(args.config) for name in SECRETS):
         files.append(args.config)
     return [path for path in files if path]
@@ -121,20 +130,9 @@ def peer(text: str) -> tuple[str, str]:
     return name, address
 
 
-def _read_secret_file(path: str, kind: str) -> bytes:
-    # `--admin-token TOKEN` is an abbreviation of `--admin-token-file`, so the path may be a secret.
-    if (
-        len(path) >= TOKEN_CHARS_MIN
-        and not re.match(r"[/.]|\w:", path)
-        and not os.path.exists(path)
-    ):
-        raise ConfigError(f"the {kind} file cannot be read: expected a path that exists")
-    return read_bytes(path, f"the {kind} file {path}")
-
-
 def read_secret(path: str) -> str:
     """Return a secret file's stripped text, or its hex if it is binary. Raises `ConfigError`."""
-    data = _read_secret_file(path, "secret")
+    data = read_secret_file(path, "secret")
     try:  # Keep a UTF-8 BOM, because hosts of the last release authenticate with it.
         text = data.decode().replace("\r\n", "\n").replace("\r", "\n").strip()
     except UnicodeDecodeError:
@@ -144,14 +142,4 @@ def read_secret(path: str) -> str:
             text = data.hex()
     if not text:
         raise ConfigError(f"the secret file {path} is empty")
-    return text
-
-
-def read_token(path: str) -> str:
-    """Return the single line of a token file. Raises `ConfigError`."""
-    text = text_of(_read_secret_file(path, "token")).strip()
-    if not text or not text.isprintable():
-        raise ConfigError(
-            f"the token file {path} must hold one line of text: secrets.token_urlsafe(32) makes one"
-        )
     return text

@@ -22,7 +22,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
 from quorate.core.public_api import PublicApi
 from quorate.core.wire import address as addresses
-from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
+from quorate.hosts.settings.roles import TOKEN_CHARS_MIN, token_lines
 from quorate.hosts.settings.text_files import read_toml
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path, refuse_credentials
 
@@ -33,7 +33,7 @@ SHARED = ("cluster", "secret")
 """Settings that must be equal on all hosts, so a rolling upgrade cannot change them."""
 ADDRESSES = ("peers", "dial")
 """Settings that map host IDs to addresses."""
-ADDED_SETTINGS = ("audit_data_writes", "command_version_max")
+ADDED_SETTINGS = ("admin_token_files", "audit_data_writes", "command_version_max")
 """The settings that 0.1.0 lacks, newest first. Add each new setting at the front."""
 MISSPELLING_CUTOFF = 0.82
 """A name with two swapped letters is this similar to `secret`, but `db_secret` is not."""
@@ -88,8 +88,10 @@ class Settings(PublicApi):
         admin: The "address:port" on which the admin API listens. None disables the API.
         admin_token: The bearer token of the admin API. A token is required unless the API listens
             on loopback.
-        admin_tokens: A bearer token for each role: `read`, `operate` and `admin`. `admin_token` has
-            the last role.
+        admin_tokens: A bearer token for each role: `read`, `application`, `operate` and `admin`.
+            `admin_token` has the last role.
+        admin_token_files: The path of a file for each role, which replaces that role's other
+            token. Each line has a token and an optional name. The host reloads a changed file.
         admin_tls: The certificate and key of the admin API. If they are set, the API serves only
             HTTPS.
         admin_connections_max: The maximum number of open connections to the admin API,
@@ -157,6 +159,7 @@ class Settings(PublicApi):
     admin: str | None = None
     admin_token: str | None = field(default=None, repr=False)
     admin_tokens: Mapping[str, str] = field(default_factory=dict[str, str], repr=False)
+    admin_token_files: Mapping[str, str] = field(default_factory=dict[str, str], repr=False)
     admin_tls: TlsFiles | None = None
     admin_connections_max: int = 1024
     audit_data_writes: bool = False
@@ -285,7 +288,8 @@ class Settings(PublicApi):
 
 def check_labels(settings: Settings, labels: Mapping[str, str]) -> None:
     """Raise `ConfigError` for a label that would publish a host's secret or one of its tokens."""
-    secrets = (settings.secret or "", settings.admin_token or "", *settings.admin_tokens.values())
+    texts = (settings.admin_token or "", *settings.admin_tokens.values())
+    secrets = (settings.secret or "", *(token for text in texts for token, _ in token_lines(text)))
     public = (*labels, *labels.values())
     if any(
         len(secret) >= TOKEN_CHARS_MIN and secret in text for secret in secrets for text in public
@@ -425,7 +429,7 @@ def load_toml(path: str | Path) -> dict[str, Any]:
     known = {"id", "data", *typing.get_type_hints(Settings)}
     for table in (name for name in headers if isinstance(values.get(name), dict)):
         for key, value in values[table].items():
-            is_role = (table, key) == ("admin_tokens", "admin") and not _is_address(value)
+            is_role = table.startswith("admin_token") and key == "admin" and not _is_address(value)
             is_secret = _is_secret(key, value) and not (table in ADDRESSES and _is_address(value))
             if not is_secret and (key not in known or is_role):
                 continue

@@ -30,6 +30,7 @@ class HostSettings(TypedDict, total=False):
     admin: str | None
     admin_token: str | None
     admin_tokens: Mapping[str, str]
+    admin_token_files: Mapping[str, str]
     admin_tls: TlsFiles | Mapping[str, str] | None
     admin_connections_max: int
     audit_data_writes: bool

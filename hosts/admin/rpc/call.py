@@ -72,8 +72,7 @@ class DispatchEntry(NamedTuple):
 
     function: Callable[..., Awaitable[Any]]
     changes: bool = False
-    role: Role | None = None
-    """The required role. The default is `operate` for writes and `read` for everything else."""
+    role: Role = "admin"
 
 
 def checked(function: Callable[..., Any], args: object, what: str) -> Sequence[Any]:

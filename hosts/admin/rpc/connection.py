@@ -201,7 +201,7 @@ class CallHandler:
             raise Unsupported(f"host {host.id!r} {NO_CALL} {name!r}: is its release older?")
         host.check()
         function, changes, role = CALLS[name]
-        demand(role or ("operate" if changes else "read"), self._role, f"a change ({name})")
+        demand(role, self._role, f"a change ({name})")
         if changes and host.runtime.group.is_removed():  # Fail fast, so that the client fails over.
             raise RemovedFromCluster(
                 f"{name}: host {host.id!r} is no longer a member of the cluster"

@@ -9,16 +9,15 @@ from quorate.hosts.admin import audit
 from quorate.hosts.admin.rpc.call import Call, DispatchEntry
 from quorate.hosts.api import call as api
 from quorate.hosts.api import table
-from quorate.hosts.api.operation import Operation
+from quorate.hosts.api.operation import Operation, default_role
 
 
 def dispatch_table() -> dict[str, DispatchEntry]:
     """Return every call that a client may make, by its name on the wire."""
     found: dict[str, DispatchEntry] = {}
     for name, one in table.client_calls().items():
-        found[name] = DispatchEntry(
-            resolve_name(f"{__package__}.{one.handler}"), one.writes, one.role
-        )
+        role = one.role or default_role(name, writes=one.writes)
+        found[name] = DispatchEntry(resolve_name(f"{__package__}.{one.handler}"), one.writes, role)
     for name, operation in table.operations().items():
         if operation.handler is not None:
             found[table.WIRE_PREFIX + name] = _by_name(operation)

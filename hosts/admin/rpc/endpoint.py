@@ -20,7 +20,7 @@ from quorate.core.tasks import start_task
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import prepare
 from quorate.hosts.admin.audit import TRACE
-from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS
+from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS, TOKEN
 from quorate.hosts.admin.rpc.connection import CallHandler
 from quorate.hosts.admin.rpc.heartbeats import Heartbeats
 from quorate.hosts.admin.streams import OF_A_CLIENT, OPEN
@@ -58,11 +58,13 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     if len(streams) >= request.app[CLIENT_CONNECTIONS].watches_max:
         raise Overloaded(f"{len(streams)} clients and watches are already connected to this host")
 
+    with_token = f" with {request[TOKEN]}" if request[TOKEN].secret else ""
+
     def on_order(name: str, end: str) -> None:
         if end == Forbidden.__name__:
-            trace.refused(request, f"a client's {name} with the token of {call.role}")
+            trace.refused(request, f"a client's {name}{with_token}")
         else:
-            trace.order(request, name.partition(" ")[0], f"a client's {name}", end)
+            trace.order(request, name.partition(" ")[0], f"a client's {name}{with_token}", end)
 
     call.host.check()
     request_handler = CallHandler(call.host, call.role, on_order)

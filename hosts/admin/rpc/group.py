@@ -25,12 +25,12 @@ from quorate.core.machine.watches import Space
 from quorate.core.old_releases import NO_READ, Unsupported
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
+from quorate.hosts.api.host_resources import check_leases, check_name
 from quorate.hosts.host import Host
 from quorate.hosts.membership.client_redirect import admin_address
 
 OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET, ops.RANGE)
 OTHERS: Final = (
-    *(ops.LEASE_GRANT, ops.LEASE_REVOKE, ops.LOCK_ACQUIRE, ops.LOCK_RELEASE),
     *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
     *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
     *(ops.PUT_CHUNK, ops.JOB_FINISH),
@@ -60,19 +60,23 @@ def _check_namespace(name: str | None) -> None:
         raise UsageError(f"the namespace {name!r:.60} is quorate's own: a client cannot use it")
 
 
-def _check_allowed(command: Sequence[Any]) -> None:
-    """Raise `UsageError` if a client may not propose this command, which is already validated."""
+def _check_allowed(call: Call, command: Sequence[Any]) -> None:
+    """Raise `UsageError` or `Forbidden` if the client may not propose this validated command."""
     op = command[0]
     if op in (ops.ONCE, ops.WITH_UPLOADS):
-        _check_allowed(command[-1])
+        _check_allowed(call, command[-1])
     elif op == ops.TXN:
         for compare in command[1]:
             _check_namespace(compare[0])
         for inner in (*command[2], *command[3]):
-            _check_allowed(inner)
+            _check_allowed(call, inner)
     elif op in OF_KEYS:
         if not _names_an_owner(command):
             _check_namespace(command[1])
+    elif op in (ops.LEASE_GRANT, ops.LEASE_REVOKE):
+        check_leases(call.role, call.host, command[-1:])
+    elif op in (ops.LOCK_ACQUIRE, ops.LOCK_RELEASE):
+        check_name(call.role, command[1])
     elif op not in OTHERS:
         raise UsageError(f"command {op} is for hosts only")
 
@@ -89,7 +93,7 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
     if not command or type(command[0]) is not int:
         raise UsageError("a command must begin with its operation number")
     commands.validate(command)
-    _check_allowed(command)
+    _check_allowed(call, command)
     group = call.host.runtime.group
     if commands.is_new(command):
         await group.once.begin(call.left_s)
@@ -196,6 +200,7 @@ async def _send_events(call: Call, changes: Watch, first: int, keys: set[str] | 
 
 
 async def renew(call: Call, leases: list[int]) -> Any:
+    check_leases(call.role, call.host, leases)
     group = call.host.runtime.group
     if group.leader is None:
         raise NoLeader(f"host {call.host.id!r} knows no leader")

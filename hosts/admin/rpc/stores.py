@@ -66,7 +66,7 @@ async def _exists(call: Call, store: str) -> bool:
 
 async def read(call: Call, where: Where, method: Reads, args: list[Any], given: Options) -> Any:
     if call.role == "read" and not await _exists(call, where[0]):  # Opening a store creates it.
-        demand("operate", call.role, f"there is no store {where[0]!r:.60}: creating it")
+        demand("application", call.role, f"there is no store {where[0]!r:.60}: creating it")
     return await _do(call, where, method, args, given)
 
 

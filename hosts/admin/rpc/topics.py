@@ -23,7 +23,7 @@ Sent = tuple[str, bytes, tracing.Carried]
 def _topic(call: Call, where: Where) -> Topic[Any]:
     options: Any = where[1]
     if any(value is not None for value in options.values()):
-        demand("operate", call.role, f"setting the retention of topic {where[0]!r:.60}")
+        demand("application", call.role, f"setting the retention of topic {where[0]!r:.60}")
     return call.host.topic(where[0], **options)
 
 

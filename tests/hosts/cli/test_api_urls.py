@@ -14,6 +14,7 @@ from aiohttp.test_utils import make_mocked_request
 from quorate import Host
 from quorate.core.errors import UsageError
 from quorate.hosts.admin.server import OPERATIONS, application
+from quorate.hosts.admin.tokens import Tokens
 from quorate.hosts.cli.api_urls import base, path
 from quorate.hosts.cli.client import AdminClient, Problem
 from tests.hosts.admin.real_hosts import (
@@ -75,7 +76,7 @@ def names(seed: int, count: int) -> list[str]:
 
 @pytest.mark.runner(run=asyncio.run)
 async def test_every_name_reaches_the_operation_that_was_asked_for(tmp_path: Path) -> None:
-    app = application(Host("a", data=tmp_path), {})
+    app = application(Host("a", data=tmp_path), Tokens({}, {}))
     template = make_mocked_request("GET", "/")  # slow to make, so it is cloned
     rng = random.Random(12)
     with_names = [operation for operation in OPERATIONS if "{" in operation.path]

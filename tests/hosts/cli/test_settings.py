@@ -108,6 +108,7 @@ def test_files_are_read_as_editors_save_them(tmp_path: Path, encoding: str, mark
     file.write_bytes(text.encode(encoding))
     token.write_bytes(f"{mark}{TOKEN}\r\n".encode(encoding))
     values = gathered("--config", str(file), "--read-token-file", str(token))
+    assert values.pop("admin_token_files") == {"read": str(token)}
     assert values == {"id": "a", "data": "Köln", "admin_tokens": {"read": TOKEN, "operate": "o"}}
 
 
