@@ -29,6 +29,7 @@ class _FailureStreak:
     error: str = ""
     failures: int = 0
     is_reported: bool = False
+    is_pending: Callable[[], bool] = lambda: True
 
 
 class PersistentErrors:
@@ -48,23 +49,32 @@ class PersistentErrors:
         self.total = 0
         """How many lasting errors were reported since the host started."""
 
-    def failed(self, what: str, error: BaseException, *, every_s: float = 0) -> None:
+    def failed(
+        self,
+        what: str,
+        error: BaseException,
+        *,
+        every_s: float = 0,
+        is_pending: Callable[[], bool] = lambda: True,
+    ) -> None:
         """Record that an attempt failed and will be retried.
 
         Args:
             what: Names the work as the subject of a sentence, such as "the schedule 'nightly'".
             error: Why it failed.
             every_s: The time between attempts, for work that is attempted only every few minutes.
+            is_pending: Returns whether this host still has to do the work.
         """
         now = self._now()
         entry = self._failing.pop(what, None)
-        if entry is None or now > entry.forget_at:
+        if entry is None or now > entry.forget_at or not entry.is_pending():
             entry = _FailureStreak(now, now)
         self._failing[what] = entry
         text = f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX]
         entry.forget_at = now + every_s + FORGET_AFTER_S
         entry.error = text.encode(errors="backslashreplace").decode()
         entry.failures += 1
+        entry.is_pending = is_pending
         if not entry.is_reported and now - entry.first_at >= PERSISTENT_S:
             entry.is_reported = True
             self.total += 1
@@ -131,7 +141,7 @@ class PersistentErrors:
                 "for_s": now - one.first_at,
             }
             for what, one in self._failing.items()
-            if one.is_reported and now <= one.forget_at
+            if one.is_reported and now <= one.forget_at and one.is_pending()
         ]
 
 

@@ -221,5 +221,5 @@ class Router:
                     await self._start(codec.loads(wanted.value), name)
                     error_log.succeeded(what)
                 except QuorateError as error:  # its messages eventually become dead letters
-                    error_log.failed(what, error)
+                    error_log.failed(what, error, is_pending=lambda: self._group.leads)
         self._background.within(CHECK_S, self._bring_up, name)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NamedTuple, Unpack
 
 from quorate.consistency.store.levels import PlainLevel
@@ -215,13 +216,14 @@ class Keeper(Agent):
                 waiting[name] = counted._replace(life=record.life)
 
     async def _restart(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
+        failed = partial(self._context.error_log.failed, is_pending=lambda: self._activation.alive)
         try:
             errors = await self._start_missing(lives, waiting)
         except Unavailable as error:  # an old child could not be stopped
-            return self._context.error_log.failed(f"the supervisor {self.name!r}", error)
+            return failed(f"the supervisor {self.name!r}", error)
         self._context.error_log.succeeded(f"the supervisor {self.name!r}")
         for name, error in errors.items():
-            self._context.error_log.failed(f"the start of agent {name!r}", error)
+            failed(f"the start of agent {name!r}", error)
             waiting[name] = await self._after_failure(name, error, waiting.get(name, _Restart()))
         for name in waiting.keys() & lives.keys():
             self._context.error_log.succeeded(f"the start of agent {name!r}")

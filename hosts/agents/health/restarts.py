@@ -126,9 +126,16 @@ class Restarts:
 
     # --- failures ---------------------------------------------------------------------------------
 
+    def _report_error(self, name: str, error: QuorateError) -> None:
+        def is_here() -> bool:
+            record = self._group.machine.agent(name)
+            return record is not None and record.host == self.context.host_id
+
+        self.context.error_log.failed(_activating(name), error, is_pending=is_here)
+
     def on_broke(self, activation: Activation, error: QuorateError) -> None:
         """Handle a failed activation of an agent that is still bound to this host."""
-        self.context.error_log.failed(_activating(activation.name), error)
+        self._report_error(activation.name, error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
         if wait_s is None and self._is_transient(error, has_run=has_run):
@@ -215,7 +222,7 @@ class Restarts:
         try:
             self.this_host.bring_up(name)
         except QuorateError as error:  # the next message retries the activation
-            self.context.error_log.failed(_activating(name), error)
+            self._report_error(name, error)
 
     async def _rebind(self, name: str, epoch: int) -> None:
         """Rebind the agent to this host under a new epoch."""
@@ -230,7 +237,7 @@ class Restarts:
             except Refused:
                 return  # it has moved or died
             except QuorateError as error:
-                self.context.error_log.failed(_activating(name), error)
+                self._report_error(name, error)
                 await asyncio.sleep(AGAIN_S)
                 continue
             self.vouch(name, epoch, bound.epoch)

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, cast
 
 from quorate.hosts.api.formatting.escaping import line, word
+from quorate.hosts.partition.view import is_heard
 
 CONNECTED: dict[object, str] = {True: "connected", False: "not connected"}
 
@@ -134,9 +135,9 @@ def reachability(body: Mapping[str, Any]) -> str:
             continue
         for target, about in cast("Mapping[str, Mapping[str, Any]]", links).items():
             reaches = "yes" if about.get("connected") else "no"
-            heard = "yes" if about.get("inbound") else "no"
-            rtt_ms, problem = about.get("rtt_ms"), about.get("problem") or ""
-            rows.append((source, target, reaches, heard, rtt_ms, problem))
+            heard = "yes" if is_heard(about) else "no"
+            rtt_ms = about.get("rtt_ms") if reaches == heard == "yes" else None
+            rows.append((source, target, reaches, heard, rtt_ms, about.get("problem") or ""))
     return table(("FROM", "TO", "REACHES", "IS REACHED", "RTT_MS", "PROBLEM"), rows)
 
 
