@@ -12,6 +12,7 @@ from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.raft import leader
 from quorate.core.raft.leadership_transfer import LeadershipTransfer
+from quorate.core.wire.dialler import Resolver
 
 
 def _do_nothing(*_: object, **_options: object) -> None:
@@ -20,6 +21,10 @@ def _do_nothing(*_: object, **_options: object) -> None:
 
 def _confirm_after_apply(group: Group, done: Callable[[bool], None]) -> None:
     group.read_index(lambda index, _: done(index is not None))
+
+
+async def _look_up_again(resolver: Resolver, name: str) -> list[str]:
+    return await resolver._look_up(name)
 
 
 def _mutant(name: str, fault: str, *changes: Change, leader_is_faulty: bool = True) -> Mutant:
@@ -32,6 +37,7 @@ MUTANTS: tuple[Mutant, ...] = (
     _mutant(
         "commit-waits-for-all", "hung_disk", (leader, "committed_by", min), leader_is_faulty=False
     ),
+    _mutant("late-lookup-is-discarded", "slow_lookups", (Resolver, "resolve", _look_up_again)),
     _mutant("slow-leader-stays", "hung_disk", _NO_HANDOVER),
     _mutant(
         "renewal-waits-for-disk",

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.network import Link
+from quorate.core.wire.dialler import Resolver
 
 NOTICE_S = (0.0, 1.0, 5.0)
 """How long a sender may take to notice a blocked link: from a reset to the silence limit."""
@@ -104,6 +107,30 @@ def flapping(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     return f"its links are down for {down_s:g} s, up for {up_s:g} s (noticed after {notice_s:g} s)"
 
 
+def slow_lookups(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
+    """Reset the host's links. Each is down until the product's resolver gives an address."""
+    world, lookup_s, is_known = nemesis.world, rng.uniform(5.1, 10), rng.random() < 0.5
+
+    async def redial(link: Link) -> None:
+        delays_s = iter([0.0] if is_known else [])
+        resolver = Resolver(lambda _: asyncio.sleep(next(delays_s, lookup_s), ["127.0.0.1"]))
+        if is_known:
+            await resolver.resolve(link.target)
+        world.network.block(link, notice_s=0.0)
+        until = world.now + (1 if is_known else lookup_s + 1)
+        while link.fault.blocked:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(world.network.limits.dial_deadline_s):
+                    await resolver.resolve(link.target)
+                world.network.unblock(link)
+            if world.now > until:
+                world.find(f"slow lookups keep {link.source} from dialling {link.target}")
+
+    for link in world.network.of(machine.id):
+        world.machines[link.source].spawn(redial(link))
+    return f"its links are reset, and lookups {'now ' * is_known}take {lookup_s:.1f} s"
+
+
 def _block(nemesis: Nemesis, links: list[Link], notice_s: float) -> None:
     for link in links:
         nemesis.world.network.block(link, notice_s)
@@ -133,5 +160,6 @@ FAULTS: dict[str, Callable[[Nemesis, random.Random, Machine], str]] = {
     "broken_link": broken_link,
     "flapping": flapping,
     ALL_DISKS_SLOW: slow_disk,
+    "slow_lookups": slow_lookups,
 }
 """The faults by name. `ALL_DISKS_SLOW` affects every host, and the others a minority."""

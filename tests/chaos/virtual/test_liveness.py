@@ -11,6 +11,7 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.liveness.checker import Call, Checker
 from quorate.chaos.virtual.liveness.configuration import Conditions, draw_options
+from quorate.chaos.virtual.liveness.faults import FAULTS
 from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.errors import UsageError
 from quorate.core.group.lease_keeper import LeaseKeeper
@@ -19,8 +20,9 @@ from quorate.core.wire.relay import Relay
 
 TASK = BatchOptions(("liveness",))
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
-FOLLOWER_FAULTS = ("broken_link", "one_way_cut", "hung_disk")
+FOLLOWER_FAULTS = ("broken_link", "one_way_cut", "hung_disk", "slow_lookups")
 FINDINGS = {
+    "late-lookup-is-discarded": "slow lookups keep",
     "commit-waits-for-all": "did not answer within 3",
     "slow-leader-stays": "did not answer within 15",
     "renewal-waits-for-disk": "the agent call",
@@ -167,5 +169,6 @@ def test_the_busy_link_of_a_host_with_narrow_links_is_not_relayed(
 
 @pytest.mark.parametrize("case", REGRESSIONS)
 def test_a_seed_that_found_a_fault_holds(case: str) -> None:
-    report = TASK.run(TASK.options(REGRESSIONS[case]))
+    faults = [fault for fault in FAULTS if fault != "slow_lookups"]  # as when they were found
+    report = TASK.run(draw_options(REGRESSIONS[case], seconds=TASK.seconds, faults=faults))
     assert report.verdict == "held", report.findings
