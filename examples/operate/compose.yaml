@@ -30,6 +30,7 @@ x-host: &host
     - --admin-tls-key=/keys/host.key
     - --admin-token-file=/keys/admin.token
     - --operate-token-file=/keys/operate.token
+    - --application-token-file=/keys/application.token
     - --read-token-file=/keys/read.token
   depends_on:
     keys: {condition: service_completed_successfully}

@@ -18,7 +18,7 @@ fi
 mkdir -p $hosts cli prometheus
 [ -e certs/ca.key ] || quorate certs init
 quorate certs renew --within 90
-for role in admin operate read; do
+for role in admin operate application read; do
     [ -s "certs/$role.token" ] ||
         python -c "import secrets; print(secrets.token_hex(24))" > "certs/$role.token"
 done

@@ -86,6 +86,7 @@ items:
                 - --admin-tls-key=/keys/host.key
                 - --admin-token-file=/keys/admin.token
                 - --operate-token-file=/keys/operate.token
+                - --application-token-file=/keys/application.token
                 - --read-token-file=/keys/read.token
                 - --log-format=json
               ports:

@@ -14,6 +14,7 @@ CLIENT_CALLS = (
     ClientCall("health"),
     ClientCall("group.identity", handler="group_identity:identity"),
     ClientCall("group.leader"),
+    ClientCall("group.has_lost"),
     ClientCall("group.propose", writes=True),
     ClientCall("group.forget", role="application"),
     ClientCall("group.time", handler="group:read_time"),

@@ -6,6 +6,7 @@ Unlike a lease from `host.leases.grant`, such a lease is not renewed by the host
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from msgspec import UNSET, Struct, UnsetType
@@ -13,11 +14,12 @@ from msgspec import UNSET, Struct, UnsetType
 from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LeaseId, Seconds
-from quorate.hosts.api.host_resources import check_leases
 from quorate.hosts.api.operation import Command, Operation
+from quorate.hosts.settings.roles import Role, demand
 
 if TYPE_CHECKING:
     from quorate.core.machine import commands
+    from quorate.hosts.host import Host
 
 SECTION = "Keys, names and locks"
 TTL_MAX_S: Final = 7 * 24 * 3600
@@ -39,6 +41,16 @@ class Lease(Struct):
 
 class Revoked(Struct):
     revoked: LeaseId
+
+
+def check_leases(role: Role, host: Host, leases: Container[int]) -> None:
+    """Raise `Forbidden` if an application tries to change the lease of a host's agents."""
+    if role == "application":
+        from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, read_row
+
+        for record in host.runtime.group.machine.kv_rows(PREFIX, NAMESPACE):
+            if (row := read_row(record.value)) and row.lease and row.lease in leases:
+                demand("operate", role, "changing the lease of a host")
 
 
 def _lease_id(call: Call, request: OneLease) -> int:

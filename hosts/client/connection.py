@@ -292,6 +292,8 @@ class ClusterLink:
             self.spawn(self._send_frames(present)),
         ]
         watching = [self.spawn(present.leaving.wait()), self.spawn(self._feel(present))]
+        if "group.has_lost" in (present.calls or ()):  # earlier releases can be silent while busy
+            watching.insert(0, self.spawn(self._confirm_silence(present)))
         if self._prefer_leader:
             watching.insert(0, self.spawn(self._follow_leader(present)))
         await asyncio.wait([*carrying, *watching], return_when=asyncio.FIRST_COMPLETED)
@@ -307,6 +309,15 @@ class ClusterLink:
         log.info("%s", self.last_error)
         await self._hang_up(present, self.last_error)
         return ends[-1] if isinstance(ends[-1], Connection) else present.successor
+
+    async def _confirm_silence(self, present: Connection) -> None:
+        """Raise before `silence` has passed, if another host confirms that this one is gone."""
+        while True:
+            await present.silent.wait()
+            if successor := await self._dialler.replace_if_lost(present, self.revision):
+                present.successor = successor
+                raise ConnectionError(f"it is silent, also towards host {successor.host_id!r}")
+            await asyncio.sleep(AGAIN_S)
 
     async def _follow_leader(self, present: Connection) -> None:
         """Connect to the leader when another host leads, and then leave `present` in order."""
@@ -447,6 +458,8 @@ class ClusterLink:
                 heard = connection.frames_heard
                 await asyncio.wait([pulse.over], timeout=PULSE_S)
                 silent_s = silent_s + PULSE_S if heard == connection.frames_heard else 0.0
+                if silent_s:
+                    connection.silent.set()
             with suppress(Overloaded):
                 connection.on_pulse(pulse.answer.result())
                 self.fresh_since = sent_at

@@ -18,7 +18,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, cast
@@ -40,6 +40,7 @@ from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 
 CLOSE_S = 0.2
+ASK_AGAIN_S = 0.1
 LEARNED_ADDRESSES_MAX = 64
 REFUSALS = {
     401: "the token is missing or was rejected: get a valid admin token, and pass it as token=",
@@ -149,10 +150,12 @@ class Connection:
         self.peers: list[Address] | None = None
         """The other members, once this one has named them over a direct connection."""
         self.leaving = asyncio.Event()
+        self.silent = asyncio.Event()
+        """Set while a pulse is overdue and nothing else arrives either."""
         self.grace_s = 0.0
         """How long the host still answers after `leaving` was set."""
         self.successor: Connection | None = None
-        """The connection to the leader, if that is why `leaving` was set."""
+        """The connection to use next: to the leader, or to a host that has lost this one too."""
 
     def accepts(self, body: bytes) -> bool:
         """Return whether the host reads a body of this size. An earlier release would hang up."""
@@ -168,9 +171,9 @@ class Connection:
             return LimitExceeded(f"{error}; {host}, whose limits can be lower: upgrade the hosts")
         return error
 
-    async def ask(self, name: str, timeout_s: float, revision: int) -> object:
-        """Make a call during the handshake, and return its answer or error."""
-        body = pack((revision,), name)
+    async def ask(self, name: str, timeout_s: float, argument: object) -> object:
+        """Make a call before the connection is in use, and return its answer or error."""
+        body = pack((argument,), name)
         await self.send(frames.Request(frames.CALL, 0, int(timeout_s * 1000), name, body))
         return unpack((await self.receive()).body)
 
@@ -195,6 +198,7 @@ class Connection:
                 self.on_revision(reply.revision)
                 continue
             self.frames_heard += 1
+            self.silent.clear()
             if reply.kind == frames.HOSTS:
                 self._on_hosts(
                     *typed.read(unpack(reply.body), tuple[list[Any], list[str]], "hosts")
@@ -283,6 +287,35 @@ class Dialler:
             NotCommitted: No host could be used. The message gives the reason for each.
             ConfigError: The same, but at least one host rejected this client's configuration.
         """
+        return self._adopt(await self._search(revision, or_cut_off=or_cut_off, only=only))
+
+    def _adopt(self, connection: Connection) -> Connection:
+        self._last = connection
+        self.group = (connection.identity or Identity()).group or self.group
+        return connection
+
+    async def replace_if_lost(self, present: Connection, revision: int) -> Connection | None:
+        """Connect to another host, and return that connection if the host has lost `present` too.
+
+        A client cannot tell a vanished host from a busy one. The other hosts can, because a busy
+        host sends them heartbeats from a thread.
+        """
+        with suppress(QuorateError, OSError):
+            async with AsyncExitStack() as cleanup:
+                witness = await self._search(revision, or_cut_off=False)
+                cleanup.push_async_callback(witness.close)
+                while present.silent.is_set():
+                    async with asyncio.timeout(self.silence_s):
+                        answer = await witness.ask(
+                            "group.has_lost", self.silence_s, present.host_id
+                        )
+                    if answer is True and present.silent.is_set():
+                        cleanup.pop_all()
+                        return self._adopt(witness)
+                    await asyncio.sleep(ASK_AGAIN_S)
+        return None
+
+    async def _search(self, revision: int, *, or_cut_off: bool, only: str = "") -> Connection:
         failed: dict[Address, Exception] = {}
         addresses = await self._resolved(failed)
         if self._last is not None and self._last.address in addresses:
@@ -292,6 +325,9 @@ class Dialler:
             self._learned = self._last.peers
         named = {str(one) for one in addresses}
         addresses += [one for one in self._learned if str(one) not in named]
+        if (last := self._last) is not None and last.silent.is_set() and last.address in addresses:
+            addresses.remove(last.address)  # it would delay the others by `silence_s`
+            addresses += [last.address] if or_cut_off else []
         if only:
             addresses = [one for one in addresses if str(one) == only]
         refused = False
@@ -310,8 +346,6 @@ class Dialler:
                     continue
                 self.refusals.on_connected(str(address))
                 if found.serves or content:
-                    self._last = found
-                    self.group = (found.identity or Identity()).group or self.group
                     return found
                 if self._discover and self._last is None and found.peers:  # they may serve
                     known = {str(one) for one in addresses}

@@ -45,8 +45,7 @@ log = logging.getLogger("quorate")
 class Heartbeat(NamedTuple):
     """What a stalled host sends, to whom and how. All fields are plain values."""
 
-    message: dict[str, Any] | None
-    """None if no heartbeat is needed."""
+    message: dict[str, Any]
     listeners: Mapping[str, str]
     """The addresses of the hosts that understand these heartbeats."""
     host_id: str
@@ -123,9 +122,9 @@ class HeartbeatThread:
     def _tell(self, links: Links) -> bool:
         """Send one heartbeat, and return whether it was sent to every listener."""
         (message, listeners, *_), heard = self._heartbeat(), True
-        for peer, address in listeners.items() if message is not None else ():
+        for peer, address in listeners.items():
             links.add_peer(peer, address)
-            heard &= message is not None and links.send(peer, message, Lane.URGENT)
+            heard &= links.send(peer, message, Lane.URGENT)
         return heard
 
 

@@ -59,6 +59,7 @@ class StallMonitor:
         self._heartbeat_process = HeartbeatProcess()
         self._pulse_timer = NO_TIMER
         self._watchdog: Watchdog | None = None
+        self._heard_at: dict[str, float] = {}
 
     def start(self) -> None:
         """Register the heartbeat thread with the watchdog, which is already running."""
@@ -120,12 +121,19 @@ class StallMonitor:
             if heartbeat_threads.knows_heartbeat_threads(mesh.about(peer))
         }
 
-    def _message(self) -> dict[str, Any] | None:
+    def _message(self) -> dict[str, Any]:
         driver, lease = self._host.driver, self._host.agents.tenancy.lease
         term = driver.node.term if driver is not None and driver.node.is_leader else 0
-        return {"type": STANDS, "term": term, "lease": lease} if term or lease else None
+        return {"type": STANDS, "term": term, "lease": lease}
 
     # --- heartbeats from stalled peers ------------------------------------------------------------
+
+    def has_heard(self, peer: str, within_s: float) -> bool:
+        """Return whether anything has recently arrived from `peer` or its heartbeat thread."""
+        silent_s = self._host.mesh.reachability().get(peer, {}).get("last_heard_s")
+        if isinstance(silent_s, float) and silent_s < within_s:
+            return True
+        return self._host.clock.monotonic() - self._heard_at.get(peer, float("-inf")) < within_s
 
     def on_message(self, peer: str, message: dict[str, Any]) -> bool:
         """Extend the timeouts for a stalled peer. Return False if the message is malformed."""
@@ -133,6 +141,7 @@ class StallMonitor:
         if type(term) is not int or type(lease) is not int:
             return False
         host = self._host
+        self._heard_at[peer] = host.clock.monotonic()
         if term and host.driver is not None:
             host.driver.node.elections.on_leader_stalled(peer, term)
         if lease:

@@ -20,6 +20,7 @@ from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.adapters.celery.consumers import finish_early
 from quorate.hosts.client.key_watch import KeyWatch
 from quorate.hosts.client.subscriptions import RemoteStream
+from tests.hosts.client.cluster_support import TOKEN
 
 pytestmark = pytest.mark.processes
 
@@ -29,7 +30,12 @@ with_and_without_bug = pytest.mark.parametrize("has_bug", [False, True])
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory):
-    with quorate.sync.Host("a", data=tmp_path_factory.mktemp("a"), admin="127.0.0.1:0") as host:
+    with quorate.sync.Host(
+        "a",
+        data=tmp_path_factory.mktemp("a"),
+        admin="127.0.0.1:0",
+        admin_tokens={"application": TOKEN},
+    ) as host:
         host.ready()
         yield host
 
@@ -37,7 +43,7 @@ def host(tmp_path_factory):
 @pytest.fixture
 def app(host):
     name = uuid4().hex
-    url = f"quorate://{host.admin_address}/{name}?timeout={WAIT_S}&silence={WAIT_S}"
+    url = f"quorate://:{TOKEN}@{host.admin_address}/{name}?timeout={WAIT_S}&silence={WAIT_S}"
     with Celery(name, broker=url, backend=url, set_as_current=False) as app:
         yield app
 

@@ -34,7 +34,7 @@ pytestmark = [
 NAMESPACE = "shop"
 CLIENT = """
 import sys, quorate.sync
-with quorate.sync.connect(sys.argv[1], token=open("cli/operate.token").read(), ca="cli/ca.pem",
+with quorate.sync.connect(sys.argv[1], token=open("cli/application.token").read(), ca="cli/ca.pem",
                           timeout=120) as client:
     client.kv.put("before", 1)
     print(flush=True)

@@ -15,6 +15,7 @@ import quorate.sync
 from quorate.hosts.adapters.langgraph import kv_port, pending_writes
 from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
+from tests.hosts.client.cluster_support import PATIENT, TOKEN, hosts, ports
 
 pytestmark = pytest.mark.processes
 
@@ -28,6 +29,15 @@ def remembers(state, *, store):
 async def test_conformance_through_an_async_client(three_hosts):
     async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:
         await check_conformance(QuorateSaver(cluster, namespace="async"))
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_conformance_with_the_token_of_an_application():
+    async with (
+        hosts(admin_tokens={"application": TOKEN}) as cluster,
+        quorate.connect(ports(cluster), token=TOKEN, **PATIENT) as client,
+    ):
+        await check_conformance(QuorateSaver(client))
 
 
 @pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="runs with QUORATE_SOAK=1")

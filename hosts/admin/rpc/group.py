@@ -25,9 +25,12 @@ from quorate.core.machine.watches import Space
 from quorate.core.old_releases import NO_READ, Unsupported
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
-from quorate.hosts.api.host_resources import check_leases, check_name
+from quorate.hosts.api.leases import check_leases
+from quorate.hosts.datadir import compaction
 from quorate.hosts.host import Host
 from quorate.hosts.membership.client_redirect import admin_address
+from quorate.hosts.settings.roles import demand
+from quorate.hosts.stalls.pings import ping
 
 OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET, ops.RANGE)
 OTHERS: Final = (
@@ -49,6 +52,8 @@ READS: Final[dict[str, tuple[Callable[..., Any], int | None]]] = {
     "knows_request": (Machine.knows_request, None),
 }
 """The allowed reads, each with the position of its namespace argument."""
+LOST_S: Final = 1.0
+"""A peer counts as lost after this much silence, if it also ignores a ping for half as long."""
 CURSOR_S: Final = 2.0
 """An idle watch gets its cursor this often, since the next member may lack older history."""
 EVENTS_BYTES: Final = 1 << 20
@@ -76,7 +81,8 @@ def _check_allowed(call: Call, command: Sequence[Any]) -> None:
     elif op in (ops.LEASE_GRANT, ops.LEASE_REVOKE):
         check_leases(call.role, call.host, command[-1:])
     elif op in (ops.LOCK_ACQUIRE, ops.LOCK_RELEASE):
-        check_name(call.role, command[1])
+        if command[1] == compaction.LOCK:
+            demand("operate", call.role, f"the lock {compaction.LOCK!r}")
     elif op not in OTHERS:
         raise UsageError(f"command {op} is for hosts only")
 
@@ -137,6 +143,15 @@ async def leader(call: Call) -> str:
     group = call.host.runtime.group
     address = group.leader and not group.leads and admin_address(call.host.runtime, group.leader)
     return codec.decode_value(address) if address else ""
+
+
+async def has_lost(call: Call, peer: str) -> bool:
+    """Return whether this host serves, and has no sign of life from the client's host `peer`."""
+    runtime = call.host.runtime
+    if await ping(runtime.group, peer, LOST_S / 2) is not None:
+        return False
+    serves = can_serve(call.host) and runtime.group.leader != peer
+    return serves and not runtime.stall_monitor.has_heard(peer, LOST_S)
 
 
 async def health(call: Call) -> Any:

@@ -16,6 +16,7 @@ import quorate
 from tests.scenarios import FAST, run_real
 
 PATIENT = {"timeout": 60, "ttl": 120, "silence": 60}
+TOKEN = "a-token-for-the-application"
 AGAIN = quorate.Retry(1000, delay=0.05, delay_max=0.2)
 signs: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
 """State shared between a scenario and the agents on its hosts."""

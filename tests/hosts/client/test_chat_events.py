@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate import ai
 from tests.hosts.ai.models import PARROT, pay
-from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
+from tests.hosts.client.cluster_support import PATIENT, TOKEN, hosts, ports, scenario
 
 pytestmark = pytest.mark.processes
 
@@ -21,7 +21,10 @@ class Shop(ai.Chat):
 
 @scenario
 async def test_a_client_reads_events_and_edits_a_call():
-    async with hosts(1) as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
+    async with (
+        hosts(admin_tokens={"application": TOKEN}) as cluster,
+        quorate.connect(ports(cluster), token=TOKEN, **PATIENT) as client,
+    ):
         cluster.hosts["a"].agents.register(Shop)
         chat = client.agents.get(Shop, "shop")
         run = await client.runs.start(chat.say('call pay {"cents": 9}'))
@@ -34,7 +37,7 @@ async def test_a_client_reads_events_and_edits_a_call():
         assert rest[-1].reply.output == "got receipt-1"
 
         url = f"http://{cluster.hosts['a'].admin_address}/v1/runs/{run.id}/pieces"
-        async with aiohttp.ClientSession() as http:
+        async with aiohttp.ClientSession(headers={"Authorization": f"Bearer {TOKEN}"}) as http:
             assert "receipt-1" in await (await http.get(url, params={"channel": "events"})).text()
             assert (await http.get(url, params={"channel": "other"})).status == 400
 
