@@ -109,6 +109,8 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
             return response
         finally:
             who = f"with {request[TOKEN]}" if tokens.accepted else "without a token"
+            if len(tokens.accepted) == 1 and not request[TOKEN].name:
+                who = "with the token"
             request.app[TRACE].order(request, operation.name, who, end)
 
     async def answer(

@@ -33,7 +33,7 @@ class Tokens:
         self.files = {role: os.path.abspath(path) for role, path in files.items()}
         self._texts = {**fixed, **self._last_read}
         self.accepted = parse_tokens(self._texts, files)
-        self._problems: dict[str, str] = {}
+        self._warned_roles: set[str] = set()
         self._streams: dict[Callable[[], None], Token] = {}
 
     def find(self, secret: str) -> Token | None:
@@ -56,11 +56,11 @@ class Tokens:
         for role, path in self.files.items():
             try:
                 self._reload(role, path)
-                self._problems.pop(role, None)
+                self._warned_roles.discard(role)
             except ConfigError as error:
-                if self._problems.get(role) != str(error):
+                if role not in self._warned_roles:
                     log.warning("the former tokens of %s stay in use: %s", path, error)
-                self._problems[role] = str(error)
+                self._warned_roles.add(role)
 
     def _reload(self, role: str, path: str) -> None:
         if not os.path.isfile(path):  # opening a pipe would block the event loop

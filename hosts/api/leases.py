@@ -15,11 +15,11 @@ from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LeaseId, Seconds
 from quorate.hosts.api.operation import Command, Operation
-from quorate.hosts.settings.roles import Role, demand
 
 if TYPE_CHECKING:
     from quorate.core.machine import commands
     from quorate.hosts.host import Host
+    from quorate.hosts.settings.roles import Role
 
 SECTION = "Keys, names and locks"
 TTL_MAX_S: Final = 7 * 24 * 3600
@@ -47,6 +47,7 @@ def check_leases(role: Role, host: Host, leases: Container[int]) -> None:
     """Raise `Forbidden` if an application tries to change the lease of a host's agents."""
     if role == "application":
         from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, read_row
+        from quorate.hosts.settings.roles import demand
 
         for record in host.runtime.group.machine.kv_rows(PREFIX, NAMESPACE):
             if (row := read_row(record.value)) and row.lease and row.lease in leases:

@@ -37,7 +37,7 @@ async def test_a_job_is_processed_by_name(caplog: pytest.LogCaptureFixture) -> N
                     await caller.request("queues.put", **fields)
             with pytest.raises(quorate.UsageError, match="there is no operation"):
                 await caller.request("queues.nothing")
-        with pytest.raises(quorate.Forbidden, match="needs the role 'operate'"):
+        with pytest.raises(quorate.Forbidden, match="needs the role 'application'"):
             await reader.request("queues.take", name="q")
         job = (await writer.request("queues.take", name="q", ttl=600))["job"]
         assert job["value"] == b"\0"
