@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import lmdb
+import psutil
 
 from quorate.bench.load.histogram import Histogram
 
@@ -44,7 +45,7 @@ def record(folder: Path, probe_s: float = PROBE_S) -> dict[str, Any]:
     return {
         "cpu": _cpu(),
         "cores": os.cpu_count(),
-        "memory_bytes": _memory_bytes(),
+        "memory_bytes": psutil.virtual_memory().total,
         "kernel": platform.release(),
         "system": _system(),
         "tcp_round_trip_us": tcp_round_trip_us(),
@@ -126,14 +127,9 @@ def _round_trip_ns(near: socket.socket, far: socket.socket) -> int:
 
 def filesystem(folder: Path) -> str | None:
     """The type of the file system a folder is on."""
-    best, kind = "", None
-    with suppress(OSError):
-        for line in Path("/proc/mounts").read_text().splitlines():
-            _, mount, found = line.split()[:3]
-            inside = f"{folder.resolve()}/".startswith(mount.rstrip("/") + "/")
-            if inside and len(mount) >= len(best):
-                best, kind = mount, found
-    return kind
+    kinds = {Path(disk.mountpoint): disk.fstype for disk in psutil.disk_partitions(all=True)}
+    folder = folder.resolve()
+    return next((kinds[path] for path in (folder, *folder.parents) if path in kinds), None)
 
 
 def _percentiles(times_ns: list[int], name: str) -> dict[str, Any]:
@@ -160,12 +156,6 @@ def _system() -> str | None:
     """The distribution's own name."""
     with suppress(OSError):
         return platform.freedesktop_os_release().get("PRETTY_NAME")
-    return None
-
-
-def _memory_bytes() -> int | None:
-    with suppress(OSError, ValueError):
-        return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     return None
 
 

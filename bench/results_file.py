@@ -36,12 +36,12 @@ def as_json(result: dict[str, Any]) -> str:
     return _one_line_lists(json.dumps(_without_nan(result), indent=1, allow_nan=False))
 
 
-def put_in_place(path: Path, text: str) -> None:
+def put_in_place(path: Path, content: str | bytes) -> None:
     """Replace a file atomically. Raises `NotWritten` and keeps the old file on failure."""
     half = path.with_name(path.name + ".part")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        half.write_text(text, encoding="utf-8")
+        half.write_bytes(content.encode() if isinstance(content, str) else content)
         os.replace(half, path)
     except OSError as error:
         with suppress(OSError):

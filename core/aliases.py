@@ -20,7 +20,6 @@ ALIASES: Final = {
     "quorate.bench.report.page": "quorate.bench.report.publish",
     "quorate.bench.store_profile": "quorate.bench.tools.store_profile",
     "quorate.bench.tools.step_cost": "quorate.bench.tools.commits",
-    "quorate.bench.wire": "quorate.bench.tools.wire",
     "quorate.chaos.lab.client": "quorate.chaos.live.cluster.client",
     "quorate.chaos.lab.worker": "quorate.chaos.live.cluster.worker",
     "quorate.chaos.live.running.storm": "quorate.chaos.live.runner.storm",

@@ -48,16 +48,8 @@ async def _repair(group: StoreGroup) -> dict[str, float]:
     report = await group.children["a"].call("repair", peer="b", timeout_s=120.0)
     after = await group.all("wire")
     await group.same_content()
-    if not report["complete"]:
-        raise ChildFailed(f"the exchange was not complete: {report['why']}")
+    complete, reason = report.pop("complete"), report.pop("why")
+    if not complete:
+        raise ChildFailed(f"the exchange was not complete: {reason}")
     sent = [row["sent"] - old["sent"] for row, old in zip(after, before, strict=True)]
-    return {
-        "took_s": report["took_s"],
-        "bytes_sent": sum(sent),
-        "bytes_asking": sent[0],
-        "bytes_asked": sent[1],
-        "keys_sent": report["keys_sent"],
-        "keys_received": report["keys_received"],
-        "buckets_differing": report["buckets_differing"],
-        "rounds": report["rounds"],
-    }
+    return report | {"bytes_sent": sum(sent), "bytes_asking": sent[0], "bytes_asked": sent[1]}

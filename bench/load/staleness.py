@@ -49,7 +49,7 @@ class Ages:
         return 1 - self.versions[0] / count if count else float("nan")
 
     def versions_percentile(self, percent: float) -> float:
-        return Histogram(self.versions, max(self.versions, default=0)).percentile(percent)
+        return Histogram.of(self.versions.elements()).percentile(percent)
 
     def merge(self, other: Ages) -> Ages:
         """Return the combination of both sets of histograms."""

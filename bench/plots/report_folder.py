@@ -15,7 +15,7 @@ from quorate.bench.plots import case_plots, style, tradeoff
 from quorate.bench.plots.page import RenderedResult, page
 from quorate.bench.report.blocks import Block, Heading, Prose, as_markdown
 from quorate.bench.report.document import report
-from quorate.bench.results_file import NotWritten, put_in_place
+from quorate.bench.results_file import put_in_place
 
 PAGE = "report.html"
 
@@ -77,15 +77,6 @@ def write(results: dict[str, dict[str, Any]], folder: Path) -> list[str]:
 def save(made: Figure, folder: Path, stem: str) -> str:
     """Write a figure as PNG and as SVG, and return the SVG. Raises `NotWritten`."""
     svg = style.as_svg(made, stem)
-    _put_bytes(folder / f"{stem}.png", style.as_png(made))
+    put_in_place(folder / f"{stem}.png", style.as_png(made))
     put_in_place(folder / f"{stem}.svg", svg)
     return svg
-
-
-def _put_bytes(path: Path, content: bytes) -> None:
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(content)
-    except OSError as error:
-        path.unlink(missing_ok=True)
-        raise NotWritten(f"{path} could not be written: {error.strerror}") from error

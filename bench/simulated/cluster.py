@@ -97,9 +97,7 @@ class MeteredCluster:
 
     def host(self, host_id: str) -> quorate.Host:
         """Return the running host with this ID."""
-        host = self.world.machines[host_id].host
-        assert host is not None
-        return host
+        return self.world.machines[host_id].live_host
 
     @property
     def leader(self) -> str:

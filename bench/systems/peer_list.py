@@ -17,7 +17,6 @@ from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems.agent_system import PythonPeer
 from quorate.bench.systems.base import Missing
-from quorate.bench.systems.etcd import etcd_version
 
 State = Literal["here", "first run", "missing"]
 OURS = "quorate"
@@ -76,16 +75,6 @@ def _checked(name: str, kind: Any) -> PeerStatus:
         return PeerStatus(name, "missing", how=f"it is on PATH and does not run: {error}")
 
 
-def _etcd() -> PeerStatus:
-    path = shutil.which("etcd")
-    if path is None:
-        return PeerStatus("etcd", "missing", how=ETCD_HOW)
-    try:
-        return PeerStatus("etcd", "here", etcd_version())
-    except (OSError, subprocess.SubprocessError) as error:
-        return PeerStatus("etcd", "missing", how=f"{path} does not run: {error}")
-
-
 def _etcd_driver() -> PeerStatus:
     name = "etcd's Go load driver"
     if any(peer_python.cache_folder().glob("etcd_load-*")):
@@ -110,7 +99,7 @@ def _in_python_of_its_own(peer: peer_python.Peer) -> PeerStatus:
 
 def _probe(name: str, kind: type[object]) -> PeerStatus:
     if name == "etcd":
-        return _etcd()
+        return _checked(name, SYSTEMS["etcd-python"])
     if name == "celery":
         return _celery()
     if not issubclass(kind, PythonPeer):

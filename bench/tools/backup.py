@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import sys
 import tempfile
 import threading
@@ -19,6 +20,7 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
 
+from quorate.bench.workers import usage
 from quorate.core.clock import fresh_random
 from quorate.hosts.backup.info import size_text
 from quorate.hosts.backup.restore import restore
@@ -30,12 +32,8 @@ CHECK_S = 0.01
 
 
 def memory_bytes() -> int:
-    """Return this process's anonymous memory, or 0 if the system does not report it."""
-    try:
-        lines = Path("/proc/self/status").read_text().splitlines()
-    except OSError:
-        return 0
-    return sum(1024 * int(line.split()[1]) for line in lines if line.startswith("RssAnon"))
+    """Return this process's anonymous memory."""
+    return int(usage.memory_mb(os.getpid())["anonymous"] * usage.MB)
 
 
 @contextmanager

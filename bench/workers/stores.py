@@ -234,13 +234,12 @@ class StoreCommands(HostCommands):
             done: asyncio.Future[Any] = loop.create_future()
             replica.absorb(entries, done.set_result)
             waiting.append(done)
-            if len(waiting) >= 4:
+            is_last = start + CHUNK_KEYS >= len(numbers)
+            while len(waiting) > (0 if is_last else 3):
                 failed = (await waiting.pop(0)).failed
                 if failed:
                     raise ValueError(failed)
             await asyncio.sleep(0)
-        for done in waiting:
-            await done
         return await self.flush(command)
 
     async def repair(self, command: Command) -> dict[str, Any]:
@@ -252,7 +251,6 @@ class StoreCommands(HostCommands):
             raise ValueError("too many exchanges run with this peer")
         report = await done
         return {
-            "began_ns": began,
             "took_s": (time.monotonic_ns() - began) / 1e9,
             "complete": report.complete,
             "why": report.why,

@@ -72,7 +72,6 @@ class Link:
         self._flush_planned = False
         self._paused = False
         self._wake = asyncio.Event()
-        self._writable: list[tuple[Lane, asyncio.Future[bool]]] = []
         self._task: asyncio.Task[None] | None = None
         self._resolver = outbound.Resolver(self.shared.loop)
 
@@ -98,20 +97,6 @@ class Link:
             self._flush_planned = True
             self.shared.plan_flush(self._flush)
 
-    async def wait_writable(self, lane: Lane) -> bool:
-        """Wait until `lane` is at most half full. False when the link is, or goes, down."""
-        if not self.up:
-            return False
-        if self.lanes.room(lane):
-            return True
-        future: asyncio.Future[bool] = self.shared.loop.create_future()
-        self._writable.append((lane, future))
-        try:
-            return await future
-        finally:
-            with suppress(ValueError):
-                self._writable.remove((lane, future))
-
     def _flush(self) -> None:
         """Write queued frames by priority until the transport's buffer or the window is full."""
         self._flush_planned = False
@@ -133,13 +118,6 @@ class Link:
                 break
         self.bytes_out += written
         self.shared.counters.bytes_out += written
-        if self._writable:
-            self._release()
-
-    def _release(self) -> None:
-        for lane, future in self._writable:
-            if not future.done() and (not self.up or self.lanes.room(lane)):
-                future.set_result(self.up)
 
     def on_pause(self) -> None:
         """Stop writing, because the transport's buffer is full."""
@@ -283,7 +261,6 @@ class Link:
         self.lanes.clear()
         self._pacer = Pacer(self.lanes)
         self.reach.forget_pings()
-        self._release()
         if was_up:
             log.debug("link to %s is down", self.peer)
             self.on_down(self.peer)

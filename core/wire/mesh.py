@@ -289,14 +289,6 @@ class Mesh:
         if self._shared is not None:
             self._shared.counters.unsent_messages += 1
 
-    async def wait_writable(self, peer: str, lane: Lane = Lane.BULK) -> bool:
-        """Wait until the lane is at most half full. Safe to cancel.
-
-        Returns False if the peer is unknown, or as soon as its link is down.
-        """
-        link = self._links.get(peer)
-        return link is not None and await link.wait_writable(lane)
-
     # --- what is known of the peers -------------------------------------------------------------
 
     def about(self, peer: str) -> PeerMetadata:

@@ -147,10 +147,6 @@ class SendQueues:
         self.has_frames = any(queues)
         return frames
 
-    def room(self, lane: Lane) -> bool:
-        """Return whether the lane is at most half full, so that waiting senders can resume."""
-        return self.queued_bytes[lane] * 2 <= self._max[lane]
-
     def clear(self) -> None:
         """Drop and count all queued messages, so that a reconnected link starts empty."""
         for lane, queue in enumerate(self._queues):

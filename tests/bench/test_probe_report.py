@@ -6,6 +6,7 @@ import asyncio
 import os
 from pathlib import Path
 
+import psutil
 import pytest
 
 from quorate.bench.cases import (
@@ -145,7 +146,7 @@ def test_bytes_written_by_a_process_and_to_a_folder_are_counted(tmp_path: Path) 
     assert 100_000 <= usage.folder_bytes(tmp_path) < 200_000
     written = usage.written_bytes(os.getpid())
     assert written != written or written >= 0
-    with pytest.raises(ProcessLookupError):
+    with pytest.raises(psutil.NoSuchProcess):
         usage.written_bytes(1 << 30)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 
 import pytest
 
@@ -53,3 +54,8 @@ def test_histograms_of_several_stretches_are_joined() -> None:
     assert both.versions_percentile(50) == 0
     assert both.versions_percentile(99) == 2
     assert math.isnan(Ages().stale_share)
+
+
+def test_percentiles_of_many_missed_versions_are_close():
+    missed = Ages(versions=Counter({300: 9, 5000: 1}))
+    assert missed.versions_percentile(50) == pytest.approx(300, rel=0.01)

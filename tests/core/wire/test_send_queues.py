@@ -51,9 +51,7 @@ def test_a_full_lane_refuses_and_the_others_go_on() -> None:
     assert accepted == 500 // (8 + OVERHEAD_BYTES)
     assert lanes.refused_messages == [1, 0, 0, 0, 0]
     assert lanes.put(b"x", Lane.NORMAL)
-    assert not lanes.room(Lane.URGENT)
     lanes.take(10_000)
-    assert lanes.room(Lane.URGENT)
     assert lanes.put(b"again", Lane.URGENT)
 
 
