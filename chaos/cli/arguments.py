@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 from functools import partial
+from itertools import permutations, product
 from typing import Any
 
 from quorate.chaos.live.runner.options import EXIT_CODES, RunOptions
@@ -205,11 +206,4 @@ def groups_of(words: list[str]) -> list[tuple[str, ...]]:
 
 def across(groups: list[tuple[str, ...]]) -> list[tuple[str, str]]:
     """The ordered pairs of hosts in different groups."""
-    return [
-        (one, other)
-        for at, group in enumerate(groups)
-        for place, rest in enumerate(groups)
-        if at != place
-        for one in group
-        for other in rest
-    ]
+    return [link for sides in permutations(groups, 2) for link in product(*sides)]

@@ -90,7 +90,8 @@ def _code(task: BatchOptions, reports: list[Report]) -> int:
     """Return the exit code. With an injected bug, success means that the bug was detected."""
     if task.plant is not None:
         return 0 if any(report.verdict == "broken" for report in reports) else 1
-    return max((CODES[report.verdict] for report in reports), default=0)
+    # A broken seed has the lowest code, and an undecided one must not hide it.
+    return min({CODES[report.verdict] for report in reports} - {0}, default=0)
 
 
 # --- many runs ------------------------------------------------------------------------------------

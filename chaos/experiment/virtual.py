@@ -105,8 +105,7 @@ class _Subject(WorkloadSubject):
             loop.abandon()
 
     async def _load(self, machine: Machine) -> None:
-        host = machine.host
-        assert host is not None
+        host = machine.live_host
         await self._wait(lambda: host.state == "running", inf, "")  # as in a live worker
         for number, (invoke, per_s) in enumerate(self.workload.clients_of(machine.id, 0, 0.0)):
             calls = self.client(machine, number).repeat(

@@ -43,11 +43,6 @@ def clip(text: str, letters: int) -> str:
     return text if len(text) <= letters else text[: max(1, letters - 1)] + "…"
 
 
-def raw(text: str) -> Markup:
-    """Mark a constant as safe markup. Never use this for data from a test."""
-    return Markup(text)
-
-
 def join(parts: Iterable[str], between: str = "") -> Markup:
     """Concatenate the parts, escaping plain strings."""
     return Markup(between.join(p if isinstance(p, Markup) else escape(p) for p in parts))

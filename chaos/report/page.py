@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 from typing import Literal
 
 from quorate.chaos.report import outages, recovery, sections, tables
-from quorate.chaos.report.fault_spans import Fault
-from quorate.chaos.report.markup import Markup, join, raw, tag
+from quorate.chaos.report.markup import Markup, join, tag
 from quorate.chaos.report.parts import PATTERNS
 from quorate.chaos.report.run_data import RunData, read_folder
 from quorate.chaos.report.time_buckets import grid
-from quorate.chaos.report.timeline_layout import examples
+from quorate.chaos.report.timeline_layout import first_example
 
 REPORT = "report.html"
 Scheme = Literal["", "light", "dark"]
@@ -24,7 +22,7 @@ POLICY = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inli
 
 @cache
 def _asset(name: str) -> Markup:
-    return raw(Path(__file__).with_name(name).read_text(encoding="utf-8"))
+    return Markup(Path(__file__).with_name(name).read_text(encoding="utf-8"))
 
 
 def head(title: str, policy: str) -> Markup:
@@ -51,7 +49,7 @@ def page(record: RunData, *, scheme: Scheme = "", paper: bool = False) -> str:
     )
     html = tag(
         "html",
-        head(f"{word}: {tables.title_of(record)} ({record.name})", raw(POLICY)),
+        head(f"{word}: {tables.title_of(record)} ({record.name})", Markup(POLICY)),
         body,
         lang="en",
         data_scheme=scheme or None,
@@ -74,13 +72,14 @@ def _body(record: RunData) -> list[Markup]:
     cells = grid(record.end_s)
     recoveries = recovery.recoveries(record.calls, record.faults, record.end_s)
     services = outages.measure(record.calls, record.faults)
-    found = examples(record)
-    marked = found[0].marked if found else ()
+    example = first_example(record)
+    marked = example.marked if example else ()
+    worst = max(record.faults, key=lambda f: tables.longest_outage(f, services)[0], default=None)
     return [
         tables.banner(record),
         *([tables.expectation_list(record)] if tables.expectations_of(record.run) else []),
         tables.outage_tiles(services),
-        *([sections.example_section(found[0])] if found else []),
+        *([sections.example_section(example)] if example else []),
         *([sections.outage_section(record, services, cells)] if services else []),
         tables.tiles(record),
         tag("div", tables.promise(record), tables.replay(record), class_="two screen"),
@@ -89,16 +88,10 @@ def _body(record: RunData) -> list[Markup]:
         sections.who_section(record, cells),
         sections.network_section(record, cells),
         join([tag("div", tables.fault_table(recoveries, services), class_="screen")]),
-        sections.workers_section(record, cells, marked, _worst(recoveries)),
+        sections.workers_section(record, cells, marked, worst),
         tag("div", tables.verdict_list(record), class_="screen"),
         tables.environment(record),
     ]
-
-
-def _worst(recoveries: Sequence[recovery.Recovery]) -> Fault | None:
-    """Return the fault that stopped all calls longest, to show when there is no counterexample."""
-    worst = max(recoveries, key=lambda one: one.silence_s, default=None)
-    return worst and worst.fault
 
 
 def write_report(folder: Path) -> Path:

@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 
 from quorate.chaos.report.canvas import NARROW, WIDE
-from quorate.chaos.report.markup import Markup, clip, join, raw, tag, whole
+from quorate.chaos.report.markup import Markup, clip, join, tag, whole
 from quorate.chaos.report.time_buckets import Grid
 
 WORDS = ("held", "broken", "unknown", "invalid")
@@ -93,10 +93,10 @@ def figure(
             tag("h2", title, id=f"{name}-title"),
             tag("p", alternative, id=f"{name}-alt", class_="alt"),
         ),
-        legend or raw(""),
+        legend or Markup(""),
         draw(WIDE),
         draw(NARROW),
-        below or raw(""),
+        below or Markup(""),
         class_="card",
         id=name,
         data_tips=_tips(tips[0]) if tips else None,

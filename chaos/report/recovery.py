@@ -9,7 +9,6 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
 
 from quorate.chaos.report.chart_data import level_names, level_of, spread
 from quorate.chaos.report.fault_spans import Fault, sides, state_of
@@ -99,10 +98,6 @@ class Recovery:
     fail: int
     unknown: int
     """`ok`, `fail` and `unknown` count the responses during the fault."""
-    silence_s: float
-    """The longest period with pending calls and no acknowledgement, between the start of the fault
-    and `watched_s` after its end.
-    """
     first_s: float | None
     """The time from the fault's end until a new call was acknowledged on any host."""
     every_s: float | None
@@ -130,7 +125,6 @@ def recoveries(calls: Sequence[Call], faults: Sequence[Fault], end_s: float) -> 
         for call in calls
         if call.outcome != "ok"
     )
-    wanted = asked(calls, faults, end_s)
     first_ends: dict[str, float] = {}
     for call in answered:
         first_ends.setdefault(call.host, call.end or 0.0)
@@ -152,7 +146,6 @@ def recoveries(calls: Sequence[Call], faults: Sequence[Fault], end_s: float) -> 
                 bisect_right(ends, end) - bisect_left(ends, fault.begin),
                 sum(outcome == "fail" for _, outcome in other),
                 sum(outcome != "fail" for _, outcome in other),
-                longest_silence(wanted, ends, fault.begin, until),
                 min(first.values(), default=None),
                 None if slow or not first else max(first.values()),
                 _pace_back(ends, end, until, before) if alone else None,
@@ -170,46 +163,6 @@ def _first_by_host(after: Iterable[Call], end: float) -> dict[str, float]:
         if call.start >= end and call.host not in found:
             found[call.host] = (call.end or end) - end
     return found
-
-
-def asked(
-    calls: Iterable[Call], faults: Iterable[Fault] = (), end_s: float = 0.0
-) -> list[tuple[float, float]]:
-    """Return the merged periods in which a call was pending, or a host was down or paused.
-
-    An unanswered call counts only at its start, because its client may have been killed.
-    """
-    times = [(call.start, call.start if call.end is None else call.end) for call in calls]
-    times += [
-        (fault.begin, fault.lasts_until(end_s))
-        for fault in faults
-        if fault.condition in ("down", "paused")
-    ]
-    found: list[tuple[float, float]] = []
-    for begin, end in sorted(times):
-        if found and begin <= found[-1][1]:
-            found[-1] = (found[-1][0], max(found[-1][1], end))
-        else:
-            found.append((begin, end))
-    return found
-
-
-def longest_silence(
-    wanted: Sequence[tuple[float, float]], ends: Sequence[float], begin: float, until: float
-) -> float:
-    """Return the longest gap between the sorted acknowledgement times `ends` in a window.
-
-    A gap starts only when there is demand, as given by `wanted` (see `asked`).
-    """
-    inside = ends[bisect_left(ends, begin) : bisect_right(ends, until)]
-    stops = [stop for _, stop in wanted]
-    longest = 0.0
-    for a, b in pairwise([begin, *inside, until]):
-        if b - a > longest:
-            place = bisect_right(stops, a)
-            since = max(a, wanted[place][0]) if place < len(wanted) else b
-            longest = max(longest, b - since)
-    return longest
 
 
 def _pace_before(ends: Sequence[float], faults: Sequence[Fault]) -> float:

@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 from quorate.chaos.report import tables, units
-from quorate.chaos.report.markup import Markup, join, raw, tag
+from quorate.chaos.report.markup import Markup, join, tag
 from quorate.chaos.report.page import head
 from quorate.chaos.report.parts import chip, table
 
@@ -16,7 +16,7 @@ POLICY = (
     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; "
     "connect-src 'self'; frame-src 'self'"
 )
-WATCH = raw("""
+WATCH = Markup("""
 (function () {
   "use strict";
   var frame = document.querySelector("iframe"), before = null;

@@ -6,7 +6,6 @@ A run without a recorded verdict is shown as unknown.
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
@@ -222,28 +221,8 @@ def promise(record: RunData) -> Markup:
     )
 
 
-def command(run: Mapping[str, Any]) -> str:
-    """Return the command that repeats the run."""
-    own = run.get("command", run.get("replay"))
-    if isinstance(own, str) and own:
-        return own
-    if isinstance(own, list) and own:
-        return shlex.join(str(part) for part in cast("list[Any]", own))
-    options = options_of(run)
-    if "workload" not in options:
-        return ""
-    parts = ["quorate", "chaos", "run"]
-    for name in ("workload", "nemesis", "hosts", "seconds", "seed", "rate", "plant"):
-        value = options.get(name, run.get(name) if name == "seed" else None)
-        if isinstance(value, list):
-            value = len(cast("list[Any]", value))
-        if value is not None and value != "":
-            parts += [f"--{name}", f"{value:g}" if isinstance(value, float) else str(value)]
-    return shlex.join(parts)
-
-
 def replay(record: RunData) -> Markup:
-    text = command(record.run)
+    text = str(record.run.get("command") or "")
     note = (
         "The seed determines the calls and faults, but the timing of real processes varies. A "
         "rare failure may need several runs."
@@ -283,7 +262,7 @@ def fault_table(recoveries: Sequence[recovery.Recovery], services: Sequence[Serv
                 units.moment(fault.begin),
                 end,
                 f"{units.count(one.ok)} / {units.count(one.fail)} / {units.count(one.unknown)}",
-                _outage_during(fault, services),
+                longest_outage(fault, services)[1],
                 _back(one.first_s, one),
                 _back(one.every_s, one) + (f" ({', '.join(one.slow)})" if one.slow else ""),
                 _back(one.pace_s, one) if one.alone else NOT_MEASURED,
@@ -313,7 +292,8 @@ def fault_table(recoveries: Sequence[recovery.Recovery], services: Sequence[Serv
     )
 
 
-def _outage_during(fault: Fault, services: Sequence[Service]) -> str:
+def longest_outage(fault: Fault, services: Sequence[Service]) -> tuple[float, str]:
+    """Return the seconds and the description of the longest outage during `fault`."""
     overlapping = [
         (outage.seconds, f"{outage.text()} ({one.name})")
         for one in services
@@ -321,7 +301,7 @@ def _outage_during(fault: Fault, services: Sequence[Service]) -> str:
         for outage in one.outages
         if outage.end > fault.begin and outage.start < fault.lasts_until(outage.end)
     ]
-    return max(overlapping, default=(0.0, "none"))[1]
+    return max(overlapping, default=(0.0, "none"))
 
 
 def _back(value: float | None, one: recovery.Recovery) -> str:
@@ -362,7 +342,7 @@ def verdict_list(record: RunData) -> Markup:
 def environment(record: RunData) -> Markup:
     """Render the options and versions in `run.json`, and any defects of the recorded data."""
     parts: list[Markup] = []
-    known = {"verdicts", "verdict", "promise", "command", "replay", "outages", "expectations"}
+    known = {"verdicts", "verdict", "promise", "command", "outages", "expectations"}
     known |= {"report", "title", "description", "calm", "timeline", "test_failed"}
     flat = {name: value for name, value in record.run.items() if name not in known}
     simple: dict[str, Any] = {}

@@ -42,7 +42,6 @@ class Counterexample:
 
     model: str
     kind: str
-    text: str
     marked: tuple[MarkedOperation, ...]
     more: int
     """The number of operations that are not drawn."""
@@ -51,19 +50,8 @@ class Counterexample:
 
 
 def verdicts_of(run: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the verdicts of `run.json`, which holds a list, a map by name, or a single one."""
-    found: Any = run.get("verdicts")
-    if isinstance(found, dict):
-        body = cast("dict[str, Any]", found)
-        if isinstance(body.get("verdict"), str):
-            return [body]
-        return [
-            {"model": name, **cast("dict[str, Any]", one)}
-            for name, one in body.items()
-            if isinstance(one, dict)
-        ]
-    items = cast("list[Any]", found) if isinstance(found, list) else []
-    return [cast("dict[str, Any]", one) for one in items if isinstance(one, dict)]
+    """Return the verdicts of `run.json`."""
+    return objects(run.get("verdicts"))
 
 
 def objects(value: Any) -> list[dict[str, Any]]:
@@ -72,10 +60,9 @@ def objects(value: Any) -> list[dict[str, Any]]:
     return [cast("dict[str, Any]", item) for item in items if isinstance(item, dict)]
 
 
-def examples(record: RunData) -> list[Counterexample]:
-    """Return the counterexample of each verdict that has one."""
+def first_example(record: RunData) -> Counterexample | None:
+    """Return the counterexample of the first verdict that has one."""
     known = {(str(call.operation.process), call.operation.start): call for call in record.calls}
-    found: list[Counterexample] = []
     for verdict in verdicts_of(record.run):
         anomalies = objects(verdict.get("anomalies"))
         plain = objects(verdict.get("counterexample"))
@@ -86,17 +73,14 @@ def examples(record: RunData) -> list[Counterexample]:
         guilty = {_name(one) for one in objects(first.get("operations"))}
         marked = [_marked(one, known, guilty, record) for one in plain]
         marked.sort(key=lambda one: one.start)
-        found.append(
-            Counterexample(
-                str(verdict.get("model", "")),
-                str(first.get("kind", "")),
-                str(first.get("text", "")),
-                tuple(marked[:MARKS_MAX]),
-                max(0, len(marked) - MARKS_MAX),
-                tuple(_drawing(marked, record)),
-            )
+        return Counterexample(
+            str(verdict.get("model", "")),
+            str(first.get("kind", "")),
+            tuple(marked[:MARKS_MAX]),
+            max(0, len(marked) - MARKS_MAX),
+            tuple(_drawing(marked, record)),
         )
-    return found
+    return None
 
 
 def _name(plain: Mapping[str, Any]) -> tuple[str, Any]:

@@ -328,14 +328,7 @@ class VirtualCluster(Cluster):
             self._machine(host_id)
         kinds = possible(kinds_of(nemesis), count)
         schedule = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
-        self.nemesis = _Nemesis(
-            world,
-            schedule,
-            FAULTS,
-            on_start=lambda _: None,
-            on_kill=lambda _: None,
-            on_disk=lambda _, __: None,
-        )
+        self.nemesis = _Nemesis(world, schedule, FAULTS)
 
     @classmethod
     def local(

@@ -132,8 +132,7 @@ class RunsSubject(_Feature):
 
     async def _drain(self, machine: Machine) -> None:
         """Drain the host periodically, and leave it undrained at the end."""
-        assert machine.host is not None
-        agents, rng = machine.host.agents, self._rng
+        agents, rng = machine.live_host.agents, self._rng
         while True:
             try:
                 await agents.undrain()  # the previous process may have died while drained

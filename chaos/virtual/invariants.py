@@ -16,6 +16,21 @@ from quorate.hosts.model.lifecycle import Status
 CHECK_S = 0.02
 
 
+def check_activations(world: World) -> None:
+    """Report each incarnation of an agent that is active on two hosts."""
+    owners: dict[tuple[str, int], str] = {}
+    for machine in world.serving():
+        engine = machine.live_host.runtime.agents
+        if engine.tenancy.remaining_s <= 0:
+            continue
+        for name, activation in engine.live.items():
+            if activation.status is not Status.ACTIVE or activation.degraded:
+                continue
+            other = owners.setdefault((name, activation.life), machine.id)
+            if other != machine.id:
+                world.find(f"agent {name} is active on {other} and on {machine.id}")
+
+
 class InvariantChecker:
     """Polls the hosts for duplicate activations and holders. Apply `changes()` while it runs."""
 
@@ -44,29 +59,9 @@ class InvariantChecker:
         self._claims.clear()
 
     def _check(self) -> None:
-        self._check_agents()
+        check_activations(self._world)
         self._check_claims()
         self._world.queue.after(CHECK_S, self._check)
-
-    # --- agents -----------------------------------------------------------------------------------
-
-    def _check_agents(self) -> None:
-        held: dict[tuple[str, int], str] = {}
-        for machine in self._world.running():
-            assert machine.host is not None
-            if machine.host.state != "running":
-                continue
-            engine = machine.host.runtime.agents
-            if engine.tenancy.remaining_s <= 0:
-                continue
-            for name, activation in engine.live.items():
-                if activation.status is not Status.ACTIVE or activation.degraded:
-                    continue
-                other = held.setdefault((name, activation.life), machine.id)
-                if other != machine.id:
-                    self._world.find(f"agent {name} is active on {other} and on {machine.id}")
-
-    # --- locks and elections ----------------------------------------------------------------------
 
     def _on_held(self, claim: Any) -> None:
         if claim.lost:

@@ -28,9 +28,8 @@ def admit(world: World, learner: Machine) -> None:
     asking: list[Machine] = []
 
     async def add(leader: Machine) -> None:
-        assert leader.host is not None
         with suppress(QuorateError):
-            await leader.host.members.add(learner.id, f"{learner.id}:1", role="learner")
+            await leader.live_host.members.add(learner.id, f"{learner.id}:1", role="learner")
         asking.clear()
 
     def admitted() -> bool:

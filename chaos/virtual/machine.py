@@ -100,6 +100,17 @@ class Machine:
         return self.host is not None and self.host.state in ("starting", "running")
 
     @property
+    def serves(self) -> bool:
+        """Whether a host has finished starting here, and has not begun to stop."""
+        return self.host is not None and self.host.state == "running"
+
+    @property
+    def live_host(self) -> Host:
+        """The host of the present process, which must exist."""
+        assert self.host is not None, f"{self.id} does not run"
+        return self.host
+
+    @property
     def awake(self) -> bool:
         return self.incarnation is not None and not self.incarnation.paused
 

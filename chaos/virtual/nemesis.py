@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, Protocol
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
@@ -27,6 +27,15 @@ class FaultSpec:
 
 Kind = Callable[["Nemesis", random.Random], object]
 OnDisk = Literal["wiped", "copied", "put back"]
+
+
+class FaultListener(Protocol):
+    """The hooks of a `Subject` that faults call."""
+
+    def on_process(self, machine: Machine) -> None: ...
+    def on_killed(self, machine: Machine) -> None: ...
+    def on_disk(self, machine: Machine, what: OnDisk) -> None: ...
+    def on_new_group(self) -> None: ...
 
 
 def plan(seed: object, kinds: Sequence[str], per_s: float, seconds: float) -> tuple[FaultSpec, ...]:
@@ -48,15 +57,10 @@ class Nemesis:
         world: World,
         faults: Sequence[FaultSpec],
         kinds: Mapping[str, Kind],
-        *,
-        on_start: Callable[[Machine], object],
-        on_kill: Callable[[Machine], object],
-        on_disk: Callable[[Machine, OnDisk], object],
+        listeners: Sequence[FaultListener] = (),
     ) -> None:
         self.world, self._faults, self._kinds = world, faults, kinds
-        self._on_start, self._on_kill, self._on_disk = on_start, on_kill, on_disk
-        self.on_new_group: list[Callable[[], object]] = []
-        """Called when a recovery or a restore replaces the group."""
+        self.listeners = listeners
         self.over = False
         self.counts: dict[str, int] = {}
         self.out: set[str] = set()
@@ -107,12 +111,14 @@ class Nemesis:
             self.world.transcript.note(machine.id, "starts")
             machine.reset_fast_clock()
             machine.start()
-            self._on_start(machine)
+            for listener in self.listeners:
+                listener.on_process(machine)
 
     def kill(self, machine: Machine) -> None:
         """Kill the process on `machine` if it has one."""
         if machine.incarnation is not None:
-            self._on_kill(machine)
+            for listener in self.listeners:
+                listener.on_killed(machine)
             machine.kill()
 
     def pause(self, machine: Machine) -> None:
@@ -133,17 +139,18 @@ class Nemesis:
 
     def loser(self, rng: random.Random) -> Machine | None:
         """Return the machine that may lose its disk, or None while there are only two voters."""
-        for machine in self.world.running():
-            host = machine.host
-            if host is not None and host.state == "running" and len(host.configuration.voters) == 2:
-                return None
+        if any(
+            len(machine.live_host.configuration.voters) == 2 for machine in self.world.serving()
+        ):
+            return None
         self._loser = self._loser or rng.choice(list(self.world.machines))
         return self.world.machines[self._loser]
 
     def wipe(self, machine: Machine) -> None:
         """Erase the disk of a stopped machine."""
         machine.disk.wipe(machine.rng)
-        self._on_disk(machine, "wiped")
+        for listener in self.listeners:
+            listener.on_disk(machine, "wiped")
 
     def copy(
         self, machine: Machine, *, detectable: bool = True, stores_only: bool = False
@@ -157,10 +164,12 @@ class Nemesis:
         files = machine.disk.copy()
         if detectable:
             files.mark = f"a copy of {self.world.now}"
-        self._on_disk(machine, "copied")
+        for listener in self.listeners:
+            listener.on_disk(machine, "copied")
 
         def put_back() -> None:
             machine.disk = machine.disk.with_stores_of(files) if stores_only else files
-            self._on_disk(machine, "put back")
+            for listener in self.listeners:
+                listener.on_disk(machine, "put back")
 
         return put_back

@@ -16,8 +16,6 @@ from typing import Protocol
 
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.chaos.virtual.transcript import Transcript
-from quorate.core import codec
-from quorate.core.raft.forwarding import FORWARDED
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, ProtocolError, number_of
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.pacer import Pacer
@@ -66,8 +64,6 @@ class LinkProfile:
     ghost_probability: float = 0.3
     """The probability that the bytes of a closed connection still arrive."""
     ghost_delay_s: float = 2.0
-    duplicate_probability: float = 0.0
-    """The probability that a Raft message is delivered again, up to `ghost_delay_s` later."""
     reset_notice_s: tuple[float, float] = (0.0005, 0.01)
     socket_bytes_max: int | None = None
     """The bytes that one connection can have in flight. If set, the product's pacer is used.
@@ -173,7 +169,6 @@ class Network:
     weather: LinkProfile = field(default_factory=LinkProfile)
     # Looked up at each call, so that an injected bug can replace the class.
     make_lanes: Callable[[WireLimits], SendQueues] = lambda limits: SendQueues(limits)
-    link_class: type[Link] = Link
     on_malformed: Callable[[str, str, str], object] = lambda source, target, text: None
     hosts: dict[str, Host] = field(default_factory=dict[str, Host])
     links: dict[tuple[str, str], Link] = field(default_factory=dict[tuple[str, str], Link])
@@ -188,7 +183,7 @@ class Network:
     def add(self, host: Host) -> None:
         for other in self.hosts:
             for pair in ((host.id, other), (other, host.id)):
-                self.links[pair] = self.link_class(self, *pair)
+                self.links[pair] = Link(self, *pair)
         self.hosts[host.id] = host
 
     def of(self, host_id: str) -> list[Link]:
@@ -258,8 +253,6 @@ class Network:
                 crc = zlib.crc32(payload)
                 self.transcript.trace(f"{source}>{target.id}", len(payload), f"{crc:08x}")
                 target.receive(source, bytes(payload))
-                if self.weather.duplicate_probability:
-                    self._maybe_again(source, bytes(payload), target)
         except ProtocolError as error:
             self.reset_unreadable(link, str(error))
         if link.connection is connection:
@@ -276,20 +269,6 @@ class Network:
         if incarnation is not None:
             delay = self.weather.delay_min_s + self.links[link.target, link.source].fault.slow_s
             self.queue.after(delay, lambda: incarnation.run(on_ack))
-
-    def _maybe_again(self, source: str, payload: bytes, target: Host) -> None:
-        """Sometimes deliver a late duplicate, if the target's process still exists.
-
-        Requests forwarded to the leader are never duplicated; `forwarding.py` explains why.
-        """
-        incarnation = target.incarnation
-        if incarnation is None or self.rng.random() >= self.weather.duplicate_probability:
-            return
-        if codec.loads(payload)["type"] not in FORWARDED:
-            delay = self.rng.random() * self.weather.ghost_delay_s
-            self.queue.after(
-                delay, lambda: incarnation.run(lambda: target.receive(source, payload))
-            )
 
     def reset_unreadable(self, link: Link, text: str) -> None:
         """Close a connection whose stream the target cannot decode."""

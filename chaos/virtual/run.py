@@ -11,9 +11,8 @@ from quorate.chaos.virtual import learners
 from quorate.chaos.virtual.disk_rollbacks import ROLLBACKS
 from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.garbage import collected_once
-from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.membership import Operator
-from quorate.chaos.virtual.nemesis import Nemesis, OnDisk
+from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
@@ -68,7 +67,6 @@ class Run:
     Args:
         options: The parameters of the run, usually from `draw`.
         subjects: The `Subject` classes that provide the clients and checkers.
-        kinds: The function for each name in the fault schedule. Defaults to the built-in faults.
         echo: A function that receives every transcript line, such as `print`.
 
     Example:
@@ -107,30 +105,11 @@ class Run:
                 machine.settings.update(subject.settings())
         self.operator = Operator(self.world)
         own = {name: kind for part in self.subjects for name, kind in part.fault_kinds.items()}
-        self.nemesis = Nemesis(
-            self.world,
-            options.faults,
-            {**ROLLBACKS, **KINDS, **self.operator.kinds, **own},
-            on_start=self._on_start,
-            on_kill=self._on_kill,
-            on_disk=self._on_disk,
-        )
-        self.nemesis.on_new_group += [subject.on_new_group for subject in self.subjects]
+        kinds = {**ROLLBACKS, **KINDS, **self.operator.kinds, **own}
+        self.nemesis = Nemesis(self.world, options.faults, kinds, self.subjects)
         self.heal_s = self._calm_at = self._heal_by = 0.0
         self._leader = ""
         """The leader at the last poll."""
-
-    def _on_start(self, machine: Machine) -> None:
-        for subject in self.subjects:
-            subject.on_process(machine)
-
-    def _on_kill(self, machine: Machine) -> None:
-        for subject in self.subjects:
-            subject.on_killed(machine)
-
-    def _on_disk(self, machine: Machine, what: OnDisk) -> None:
-        for subject in self.subjects:
-            subject.on_disk(machine, what)
 
     # --- phases -----------------------------------------------------------------------------------
 

@@ -111,14 +111,13 @@ class World:
     def running(self) -> list[Machine]:
         return [machine for machine in self.machines.values() if machine.running]
 
+    def serving(self) -> list[Machine]:
+        return [machine for machine in self.machines.values() if machine.serves]
+
     def leader(self) -> Machine | None:
         """Return the machine that considers itself leader in the highest term, if any."""
-        found: tuple[int, Machine | None] = (-1, None)
-        for machine in self.running():
-            host = machine.host
-            if host is not None and host.state == "running" and host.runtime.group.leads:
-                found = max(found, (host.runtime.group.term, machine), key=lambda one: one[0])
-        return found[1]
+        leaders = [machine for machine in self.serving() if machine.live_host.runtime.group.leads]
+        return max(leaders, key=lambda machine: machine.live_host.runtime.group.term, default=None)
 
     # --- findings ---------------------------------------------------------------------------------
 

@@ -130,7 +130,7 @@ def _write(path: Path, text: str) -> None:
 
 
 def _point(link: Path, target: Path) -> None:
-    beside = link.with_name("latest.new")
+    beside = link.with_name(f"latest.{os.getpid()}")  # the runs of a suite share the folder
     beside.unlink(missing_ok=True)
     beside.symlink_to(target.name)
     os.replace(beside, link)

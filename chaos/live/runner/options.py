@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import shlex
 import string
 from collections.abc import Mapping
@@ -74,6 +75,8 @@ class RunOptions:
             value = getattr(self, name)
             if value is not None:
                 parts += [f"--{name}", str(value)]
+        for name, value in self.settings.items():
+            parts += ["--set", f"{name}={json.dumps(value, default=str)}"]
         return shlex.join(parts)
 
     def as_dict(self) -> dict[str, Any]:

@@ -31,15 +31,9 @@ ON_CONFLICT: tuple[Policy, ...] = (
 )
 
 
-def serves(machine: Machine) -> bool:
-    """Return whether the machine has a running host."""
-    return machine.host is not None and machine.host.state == "running"
-
-
 def agents_of(machine: Machine) -> Agents:
     """Return the host's agent API."""
-    assert machine.host is not None
-    return machine.host.agents
+    return machine.live_host.agents
 
 
 Work = Callable[[Machine, AgentCall], Awaitable[Any]]
@@ -95,12 +89,8 @@ class Clients:
     # --- one call ---------------------------------------------------------------------------------
 
     def _from_any_host(self, operation: Callable[[Machine], None]) -> None:
-        if serving := self.serving():
+        if serving := self._world.serving():
             operation(self._rng.choice(serving))
-
-    def serving(self) -> list[Machine]:
-        """Return the machines that have a running host."""
-        return [machine for machine in self._world.machines.values() if serves(machine)]
 
     def do(
         self, host: Machine, kind: str, name: str, work: Work, plan: dict[str, Any]
@@ -250,7 +240,7 @@ class Clients:
 
     def _race_for(self, name: str) -> None:
         """Start and call an agent from all hosts at once."""
-        for host in self.serving():
+        for host in self._world.serving():
             self.start_on(host, name, "use_existing")
             self.ask(host, name, {"strong": True})
 

@@ -16,8 +16,7 @@ from quorate.hosts.agents.engine import AgentEngine
 
 def engine_of(machine: Machine) -> AgentEngine:
     """Return the agent engine of the machine's host."""
-    assert machine.host is not None
-    return machine.host.runtime.agents
+    return machine.live_host.runtime.agents
 
 
 def lease_of(machine: Machine) -> HostLease:

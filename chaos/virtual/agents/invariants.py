@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.chaos.virtual.agents.clients import Clients, agents_of, serves
-from quorate.chaos.virtual.agents.internals import in_memory, lease_of
+from quorate.chaos.virtual.agents.clients import Clients, agents_of
+from quorate.chaos.virtual.agents.internals import lease_of
+from quorate.chaos.virtual.invariants import check_activations
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.lifecycle import Status
 
 ENDING_S = 0.2
 """How long after its deadline a call may end."""
@@ -36,9 +36,8 @@ class AgentInvariants:
 
     def on_message(self, machine: Machine, message: dict[str, Any]) -> None:
         """Record, for an arriving batch, which senders are known to be superseded."""
-        assert machine.host is not None
         group, over = (
-            machine.host.runtime.group.machine,
+            machine.live_host.runtime.group.machine,
             self._over.setdefault((machine.id, machine.lives), {}),
         )
         for parts in message.get("b", ()):
@@ -56,7 +55,7 @@ class AgentInvariants:
     def on_lease_ended(self, lease: int) -> None:
         """Check that no host still trusts a lease whose end was just applied."""
         for machine in self._world.machines.values():
-            if not serves(machine):
+            if not machine.serves:
                 continue
             held = lease_of(machine)
             if held.lease == lease and held.remaining_s > 0:
@@ -69,21 +68,20 @@ class AgentInvariants:
 
     def check(self, programs: Clients) -> None:
         """Check the invariants. Called ten times per virtual second."""
-        serving = programs.serving()
+        serving = self._world.serving()
         for machine in serving:
             if not machine.awake:
                 self._stood[machine.id] = self._world.now
             self._check_directory(machine, programs.names)
-        self._check_places(serving, programs.names)
+        check_activations(self._world)
         self._check_calls(programs)
 
     def _check_directory(self, machine: Machine, names: list[str]) -> None:
         """Check that lookups match the state that the host has applied."""
-        assert machine.host is not None
         for name in names:
             shown, known = (
                 agents_of(machine).look(name),
-                machine.host.runtime.group.machine.agent(name),
+                machine.live_host.runtime.group.machine.agent(name),
             )
             if (shown is None) != (known is None):
                 self._world.find(
@@ -98,23 +96,6 @@ class AgentInvariants:
                     f"{machine.id} shows {name} on {shown.host} in epoch {shown.epoch}, but its "
                     f"state machine records {known.host} and epoch {known.epoch}"
                 )
-
-    def _check_places(self, serving: list[Machine], names: list[str]) -> None:
-        """Check that no incarnation is active on two hosts."""
-        for name in names:
-            held: dict[int, str] = {}
-            for machine in serving:
-                activation = in_memory(machine).get(name)
-                if activation is None or activation.status is not Status.ACTIVE:
-                    continue
-                if activation.degraded or lease_of(machine).remaining_s <= 0:
-                    continue
-                other = held.setdefault(activation.life, machine.id)
-                if other != machine.id:
-                    self._world.find(
-                        f"{name}, incarnation {activation.life}, "
-                        f"is active on {other} and {machine.id}"
-                    )
 
     def _check_calls(self, programs: Clients) -> None:
         """Check that every call ends by its deadline."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from quorate.chaos.virtual.agents.clients import Clients, agents_of, serves
+from quorate.chaos.virtual.agents.clients import Clients, agents_of
 from quorate.chaos.virtual.agents.history import AgentCall, Record
 from quorate.chaos.virtual.agents.internals import in_memory, lease_of
 from quorate.chaos.virtual.agents.observers import Observer
@@ -84,7 +84,7 @@ class RecoveryChecks:
 
     def _not_held(self) -> str:
         for machine in self._machines:
-            if not serves(machine):
+            if not machine.serves:
                 return f"{machine.id} is not running"
             if machine.host is not None and machine.host.configuration.get(machine.id) is None:
                 return f"{machine.id} lost its disk and has not been added again"

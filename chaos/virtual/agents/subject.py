@@ -56,8 +56,7 @@ class AgentsSubject(Subject):
     # --- processes --------------------------------------------------------------------------------
 
     def on_process(self, machine: Machine) -> None:
-        host = machine.host
-        assert host is not None
+        host = machine.live_host
         open_folder = host.dependencies.open_folder
 
         def open_watched(path: Path, *how: Any) -> DataFolder:

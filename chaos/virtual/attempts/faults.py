@@ -76,8 +76,7 @@ class Faults:
         self._history.outages.append(Outage(now, now + lasts_s, cause, orderly))
 
     def _serving(self) -> list[Machine]:
-        machines = self._world.running()
-        return [one for one in machines if one.awake and one.host and one.host.state == "running"]
+        return [machine for machine in self._world.serving() if machine.awake]
 
     def _transfer_leader(self, nemesis: Nemesis, rng: random.Random) -> None:
         leader = self._world.leader()
@@ -138,8 +137,7 @@ class Faults:
         *,
         hand_over: bool,
     ) -> None:
-        host, incarnation, world = machine.host, machine.incarnation, self._world
-        assert host is not None
+        host, incarnation, world = machine.live_host, machine.incarnation, self._world
         nemesis.note("stop", machine.id, "" if hand_over else "without a hand-over")
         began, outages = world.now, self._history.outages
         place = len(outages)

@@ -108,8 +108,7 @@ class AttemptsSubject(Subject):
         self._unsent.extend(self._sending.pop(machine.id, ()))
 
     async def _program(self, machine: Machine) -> None:
-        host = machine.host
-        assert host is not None
+        host = machine.live_host
         if host.state != "running":
             return
         work = WorkProgram(host, partial(self._execute, machine), self._configuration, self._armed)
@@ -134,9 +133,8 @@ class AttemptsSubject(Subject):
     async def _submit(
         self, machine: Machine, item: Work | Duration, work: WorkProgram, timed: DurationProgram
     ) -> None:
-        assert machine.host is not None
         try:
-            await machine.host.agents.ready()  # handlers get only what is published after this
+            await machine.live_host.agents.ready()  # handlers get only what is published after this
             item.submitted = min(item.submitted, self.world.now)
             await (work.submit(item) if isinstance(item, Work) else timed.submit(item))
             item.acknowledged = self.world.now

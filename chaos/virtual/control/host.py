@@ -151,6 +151,9 @@ class UnpatchedMachine:
         self.incarnation = None
         self._network.on_killed(self.id)
 
+    def reset_fast_clock(self) -> None:
+        """Do nothing, because these machines have no wall clock."""
+
     def pause(self) -> None:
         if self.incarnation is not None:
             self.incarnation.pause()

@@ -136,14 +136,7 @@ def _run(
         )
     faults: dict[str, Any] = ISLANDS if seed % 2 else {"kinds": tuple(FAULTS)}
     options = draw(seed, ("control",), seconds=seconds, **faults)
-    nemesis = Nemesis(
-        cast(World, world),
-        options.faults,
-        FAULTS,
-        on_start=lambda machine: None,
-        on_kill=lambda machine: None,
-        on_disk=lambda machine, what: None,
-    )
+    nemesis = Nemesis(cast(World, world), options.faults, FAULTS)
     where = "with files" if folder else "in memory"
     world.transcript.note("seed", seed, "plain PySyncObj", conf, where)
     for machine in world.machines.values():

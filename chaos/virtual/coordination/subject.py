@@ -46,8 +46,7 @@ class _Callers(Subject):
             machine.spawn(self._program(machine))
 
     async def _program(self, machine: Machine) -> None:
-        host, caller = machine.host, f"{machine.id}/{next(self._numbers)}"
-        assert host is not None
+        host, caller = machine.live_host, f"{machine.id}/{next(self._numbers)}"
         while self._unserved or not self._calm:
             pause_s = self._rng.random() * self._rng.choice((0.02, 0.1, 0.4))
             await asyncio.sleep(pause_s * self.options.slowdown)

@@ -251,8 +251,8 @@ class Procedures:
         for machine in self._machines:
             self._world.network.drop_in_flight(machine.id)
         self.outdated = {machine.id for machine in outdated}
-        for tell in self._nemesis.on_new_group:
-            tell()
+        for listener in self._nemesis.listeners:
+            listener.on_new_group()
 
     def _sleep(self, low_s: float, high_s: float) -> Steps:
         until = self._world.now + self._rng.uniform(low_s, high_s)

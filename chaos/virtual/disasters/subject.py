@@ -133,8 +133,7 @@ class DisastersSubject(Subject):
             machine.spawn(self._program(machine))
 
     async def _program(self, machine: Machine) -> None:
-        host = machine.host
-        assert host is not None
+        host = machine.live_host
         if host.state != "running":  # its disk is full or failing
             return
         host.agents.register(Account)

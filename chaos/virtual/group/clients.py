@@ -21,7 +21,6 @@ from quorate.core.group.kv import Receipt
 if TYPE_CHECKING:
     from quorate.chaos.virtual.machine import Machine
     from quorate.chaos.virtual.world import World
-    from quorate.hosts.host import Host
 
 DEADLINE_S = 4.0
 REGISTERS = ("r0", "r1", "r2")
@@ -99,7 +98,7 @@ class Callers:
             if rng.random() < self._load.large_probability:
                 value += "." * rng.randint(self._load.large_bytes // 4, self._load.large_bytes)
             return self.add(machine, number, value)
-        kv, key = _host(machine).kv, rng.choice(REGISTERS)
+        kv, key = machine.live_host.kv, rng.choice(REGISTERS)
         if roll < 0.75:
             op = self._invoke(machine, number, "set", key, value)
             return self._begin(machine, op, kv.put(key, value, timeout=DEADLINE_S))
@@ -112,7 +111,7 @@ class Callers:
         number = number or next(self._ids)
         key, value = f"w/{number:06d}", value or f"{machine.id}{number}"
         op = self._invoke(machine, number, "add", key, value)
-        call = _host(machine).kv.put(key, value, timeout=DEADLINE_S)
+        call = machine.live_host.kv.put(key, value, timeout=DEADLINE_S)
         return self._begin(machine, op, call)
 
     def _begin(self, machine: Machine, op: Op, call: Coroutine[Any, Any, Receipt]) -> Op:
@@ -123,7 +122,7 @@ class Callers:
 
     async def read(self, machine: Machine, key: str) -> None:
         """Make one linearizable read."""
-        op, host = self._invoke(machine, next(self._ids), "read", key, None), _host(machine)
+        op, host = self._invoke(machine, next(self._ids), "read", key, None), machine.live_host
         try:
             op.value = await host.kv.get(key, timeout=DEADLINE_S)
             op.index, op.outcome = host.runtime.folder.state.applied_index, "ok"
@@ -171,8 +170,3 @@ class Callers:
         for op in self._history.ops:
             if op.client == machine.id and op.outcome == "pending":
                 op.outcome, op.returned, op.deadline = "unknown", self._world.now, self._world.now
-
-
-def _host(machine: Machine) -> Host:
-    host: Any = machine.host
-    return host

@@ -121,8 +121,7 @@ class LivenessSubject(Subject):
         machine.spawn(self._start_client(machine))
 
     async def _start_client(self, machine: Machine) -> None:
-        assert machine.host is not None
-        client = Client(machine.host, partial(self._on_activated, machine.id))
+        client = Client(machine.live_host, partial(self._on_activated, machine.id))
         self._clients[machine.id] = client
         await client.set_up()
         await client.work_on_jobs()

@@ -60,8 +60,7 @@ class OverloadSubject(Subject):
         machine.spawn(self._start_client(machine))
 
     async def _start_client(self, machine: Machine) -> None:
-        host, worker = machine.host, self._workload.agent_class
-        assert host is not None
+        host, worker = machine.live_host, self._workload.agent_class
         self._hosts[host.id] = host
         self._clients[host.id] = Client(host, self._checker.activations.append)
         host.agents.register(worker)

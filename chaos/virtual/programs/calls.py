@@ -38,8 +38,7 @@ class Ledger(quorate.Agent):
 
 async def make_call(history: History, kind: str, entry: str) -> None:
     """Send `entry` to the program's ledger or queue. `kind` is one of `generate.BODY_CALLS`."""
-    host = history.machine().host
-    assert host is not None
+    host = history.machine().live_host
     ledger = host.agents.get(Ledger, history.ledger)
     once = ledger.options(delivery="exactly_once")
     history.note(f"    {kind} {entry!r}")

@@ -68,11 +68,7 @@ class Client:
         """Make an idempotent request on a random host, and repeat it until it succeeds."""
         world = self._history.world
         while True:
-            up = [
-                one
-                for one in world.running()
-                if one.awake and one.host is not None and one.host.state == "running"
-            ]
+            up = [machine for machine in world.serving() if machine.awake]
             if up:
                 machine = self._rng.choice(up)
                 answer: asyncio.Future[list[T]] = asyncio.get_running_loop().create_future()
@@ -279,8 +275,7 @@ def _submit(
     request: Callable[[Host], Awaitable[Any]], machine: Machine, answer: asyncio.Future[list[Any]]
 ) -> None:
     """Make the request on the host's own loop. An empty answer means that it failed."""
-    host = machine.host
-    assert host is not None
+    host = machine.live_host
 
     async def submit() -> None:
         try:

@@ -112,9 +112,8 @@ class Injector:
         self._busy_until = self._world.now + self._rng.choice((0.3, 1.0, 1.5, 2.0, 10.0))
 
     async def _move(self, machine: Machine, target: str, fault: Fault) -> None:
-        assert machine.host is not None
         with suppress(QuorateError):
-            await machine.host.agents.move(fault.agent, target, timeout=MOVE_TIMEOUT_S)
+            await machine.live_host.agents.move(fault.agent, target, timeout=MOVE_TIMEOUT_S)
             fault.end = self._world.now + MOVE_S
 
     def _break(self, kind: str, machine: Machine, repaired: Callable[[], None]) -> None:
@@ -148,8 +147,7 @@ class Injector:
             world.queue.after(max(map(self._stutter, everyone)), repair)
 
     async def _stop(self, machine: Machine, repair: Callable[[], None]) -> None:
-        assert machine.host is not None
-        await machine.host.stop()
+        await machine.live_host.stop()
         self._world.queue.after(0.01, machine.kill)
         self._world.queue.after(0.05, repair)
 
@@ -166,7 +164,6 @@ class Injector:
 
 def _restart_agent(machine: Machine, name: str) -> None:
     """Restart an agent under a new epoch, as its supervisor would."""
-    assert machine.host is not None
-    engine = machine.host.runtime.agents
+    engine = machine.live_host.runtime.agents
     if (activation := engine.live.get(name)) is not None:
         engine.parts.restarts.restart(activation, "an injected fault")

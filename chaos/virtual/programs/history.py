@@ -202,11 +202,10 @@ class History:
     def begin_attempt(self, step: Step, round_: int, key: str, undone: str = "") -> Attempt:
         """Record a call of a step's function, or of the undo of the result `undone`."""
         machine = self.machine()
-        assert machine.host is not None
         number = 1 + sum(one.step is step and not one.undoes for one in self.attempts)
         token = undone or f"{self.program.seed}:{step.label}.{number}"
         tick = self.note(f"    {'undo' if undone else 'do'} {token} on {machine.id}, key {key!r}")
-        activation = machine.host.runtime.agents.live.get(self.agent)
+        activation = machine.live_host.runtime.agents.live.get(self.agent)
         attempt = Attempt(
             step=step,
             undoes=bool(undone),

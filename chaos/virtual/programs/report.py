@@ -55,8 +55,7 @@ def _timeline(history: History, faults: Sequence[Fault]) -> list[str]:
 
 
 def _journal(history: History) -> list[str]:
-    hosts = [one.host for one in history.world.running()]
-    states = [one.runtime.group.machine for one in hosts if one and one.state == "running"]
+    states = [machine.live_host.runtime.group.machine for machine in history.world.serving()]
     state = max(states, key=lambda one: one.applied_index, default=None)
     record = None if state is None else state.kv_get(history.run_id, RUNS)
     if state is None or record is None:

@@ -162,8 +162,7 @@ class _Simulation:
         factory = {"eager": _EAGER, "foreign": _foreign_factory}.get(self._setup.task_factory)
         if factory is not None:
             machine.loop.set_task_factory(factory)
-        host = machine.host
-        assert host is not None
+        host = machine.live_host
         machine.loop.call_soon(lambda: host.agents.register(Runner))
         machine.loop.call_soon(lambda: host.agents.register(Ledger))
 

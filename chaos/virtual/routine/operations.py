@@ -46,8 +46,7 @@ class RoutineOperator:
         results: list[T] = []
 
         async def make() -> None:
-            assert machine.host is not None
-            results.append(await call(machine.host))
+            results.append(await call(machine.live_host))
 
         machine.spawn(make())
         while not results:
@@ -99,8 +98,7 @@ class RoutineOperator:
     def _replace(self, machine: Machine, rng: random.Random) -> Procedure:
         """Remove a member, or have it leave, and add it again with an empty disk."""
         asked = self._other(machine, rng)
-        assert asked.host is not None
-        role = "voter" if machine.id in asked.host.configuration.voters else "learner"
+        role = "voter" if machine.id in asked.live_host.configuration.voters else "learner"
         yield from self._stop_calls(machine)
         if rng.random() < 0.5:
             yield from self._call(machine, lambda host: host.leave())

@@ -85,14 +85,12 @@ class RoutineSubject(Subject):
         self._has_agents = self._is_calm = False
 
     def on_process(self, machine: Machine) -> None:
-        assert machine.host is not None
-        self._applications[machine.id] = Application(machine.host, self._ledger, self._rng)
+        self._applications[machine.id] = Application(machine.live_host, self._ledger, self._rng)
         machine.spawn(self._applications[machine.id].work())
 
     def begin(self) -> None:
         machine = self.world.running()[0]
-        assert machine.host is not None
-        machine.spawn(self._start_agents(machine.host))
+        machine.spawn(self._start_agents(machine.live_host))
 
     async def _start_agents(self, host: quorate.Host) -> None:
         await host.agents.ready(30)

@@ -153,7 +153,7 @@ def _one_key(watch: Oracle, record: Record, store: str, key: str, shape: Shape) 
         for host in watch.places.values():  # any host may report a conflict, even a non-owner
             if not host.running:
                 continue
-            feed = _feed(host, store, key) + _lost_feed(watch, store, key)
+            feed = _feed(watch, host, store, key)
             feed += [_written(one) for one in made if _collected(watch, one)]
             reads.append(_read(watch, host, store, key, "conflicts", feed))
     history = History([*operations, *at_rest(reads, len(operations))], "s")
@@ -179,22 +179,11 @@ def _entries(host: HostView, store: str, key: str) -> list[RegisterEntry]:
     return state.entries if isinstance(state, RegisterState) else []
 
 
-def _feed(host: HostView, store: str, key: str) -> list[Any]:
-    """Return the key's losing values in the host's conflict feed."""
-    lost: list[Any] = []
-    for _, conflict in host.data.conflicts(store, limit=10_000):
-        if conflict.key == key:
-            lost += map(_plain, conflict.losers)
-    return lost
-
-
-def _lost_feed(watch: Oracle, store: str, key: str) -> list[Any]:
-    """Return the key's losing values in conflict feeds that were lost with their disks."""
-    lost: list[Any] = []
-    for conflict in watch.lost_conflicts:
-        if (conflict.store, conflict.key) == (store, key):
-            lost += map(_plain, conflict.losers)
-    return lost
+def _feed(watch: Oracle, host: HostView, store: str, key: str) -> list[Any]:
+    """Return the key's losing values in the host's conflict feed, and in those of lost disks."""
+    conflicts = [conflict for _, conflict in host.data.conflicts(store, limit=10_000)]
+    conflicts += [conflict for conflict in watch.lost_conflicts if conflict.store == store]
+    return [_plain(loser) for entry in conflicts if entry.key == key for loser in entry.losers]
 
 
 def _replaced(one: Edit, by: Edit) -> bool:

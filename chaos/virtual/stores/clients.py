@@ -14,8 +14,7 @@ from typing import Any
 from quorate.chaos.virtual.stores.history import Call, Calls, Kind, Level
 from quorate.chaos.virtual.stores.host_calls import HostCalls
 from quorate.chaos.virtual.stores.settings import LEDGER, TEXT_ITEM_CHARS, TEXT_ITEMS, Load
-from quorate.chaos.virtual.time import EventQueue
-from quorate.chaos.virtual.transcript import Transcript
+from quorate.chaos.virtual.world import World
 from quorate.core.errors import SessionLost
 
 DEADLINE_S = 1.5
@@ -28,19 +27,16 @@ class Client:
     def __init__(
         self,
         name: str,
-        *,
-        queue: EventQueue,
+        world: World,
         hosts: Sequence[HostCalls],
-        seed: object,
         load: Load,
         calls: Calls,
         ids: count[int],
-        transcript: Transcript,
     ) -> None:
         self.name = name
-        self._queue, self._hosts, self._load = queue, hosts, load
-        self._calls, self._ids, self._transcript = calls, ids, transcript
-        self._rng = random.Random(f"client {name} {seed}")
+        self._queue, self._hosts, self._load = world.queue, hosts, load
+        self._calls, self._ids, self._transcript = calls, ids, world.transcript
+        self._rng = random.Random(f"client {name} {world.seed}")
         self._session = 0
         self.token: bytes | None = None
         self.host = self._rng.choice(hosts)

@@ -75,8 +75,7 @@ class Audit:
                     )
 
     def _view(self, host_id: str, store: str, key: str) -> View:
-        host = self._world.machines[host_id].host
-        assert host is not None
+        host = self._world.machines[host_id].live_host
         self._hosts[host_id].open_stores()
         return host.runtime.stores.request_handler.parts(store).core.view(key)
 

@@ -53,8 +53,7 @@ class HostCalls:
 
     def open_stores(self) -> dict[str, InstrumentedStore]:
         """Return the run's stores on the current host, opening them if necessary."""
-        host, found = self.place.machine.host, self._stores
-        assert host is not None
+        host, found = self.place.machine.live_host, self._stores
         if found[0] is not host:
             opened: dict[str, InstrumentedStore] = {}
             for kind in self._watch.stores:
@@ -81,15 +80,17 @@ class HostCalls:
     async def _run(self, call: Call, token: bytes | None) -> None:
         outcome: Outcome = "ok"
         reason = ""
-        host = self.place.machine.host
-        assert host is not None
+        host = self.place.machine.live_host
         try:
             store = self.open_stores()[call.store]
             call.on_owner = self.place.data.owns(call.store, call.key)
             session = host.session(token) if call.level in ("session", "strong") else None
             if session is not None:  # otherwise `session.token` could fail after the call
                 await session.ready(call.deadline - call.called)
-            await self._handlers()[call.kind](store, call, session)
+            if call.writes:
+                self._record_receipt(call, await self._write(store, call, session))
+            else:
+                await self._get(store, call, session)
             if session is not None:
                 token = session.token
         except SessionLost as error:
@@ -127,18 +128,6 @@ class HostCalls:
 
     # --- operations -------------------------------------------------------------------------------
 
-    def _handlers(self) -> dict[str, Any]:
-        return {
-            "put": self._put,
-            "delete": self._delete,
-            "update": self._update,
-            "operate": self._operate,
-            "get": self._get,
-            "strong_put": self._put,
-            "strong_get": self._get,
-            "promote": self._promote,
-        }
-
     def _left_s(self, call: Call) -> float:
         return max(0.001, call.deadline - self._watch.now())
 
@@ -155,30 +144,21 @@ class HostCalls:
             options["durable"] = False
         return options
 
-    async def _put(self, store: Store, call: Call, session: Session | None) -> None:
-        self._record_receipt(
-            call, await store.put(call.key, call.value, **self._options(call, session))
-        )
-
-    async def _delete(self, store: Store, call: Call, session: Session | None) -> None:
-        self._record_receipt(call, await store.delete(call.key, **self._options(call, session)))
-
-    async def _update(self, store: Store, call: Call, session: Session | None) -> None:
+    async def _write(self, store: Store, call: Call, session: Session | None) -> Receipt:
         def add(numbers: list[int]) -> list[int]:
             call.value = sorted({*numbers, call.own})
             return call.value
 
         options = self._options(call, session)
-        self._record_receipt(call, await store.update(call.key, add, default=[], **options))
-
-    async def _operate(self, store: Store, call: Call, session: Session | None) -> None:
-        assert call.operation is not None
-        options = self._options(call, session)
-        self._record_receipt(call, await store.operate(call.key, *call.operation, **options))
-
-    async def _promote(self, store: Store, call: Call, session: Session | None) -> None:
-        timeout = self._left_s(call)
-        self._record_receipt(call, await store.promote(call.key, timeout=timeout, session=session))
+        if call.kind == "delete":
+            return await store.delete(call.key, **options)
+        if call.kind == "update":
+            return await store.update(call.key, add, default=[], **options)
+        if call.kind == "promote":
+            return await store.promote(call.key, timeout=options["timeout"], session=session)
+        if call.operation is not None:
+            return await store.operate(call.key, *call.operation, **options)
+        return await store.put(call.key, call.value, **options)
 
     async def _get(self, store: InstrumentedStore, call: Call, session: Session | None) -> None:
         level: Any = {"bounded": bounded(ms=max(1, call.bound_ms)), "strong": "linearizable"}.get(

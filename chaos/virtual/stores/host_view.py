@@ -52,12 +52,7 @@ class HostView:
     @property
     def serves(self) -> bool:
         """Whether a host is running here and considers itself a member."""
-        host = self.machine.host
-        return (
-            host is not None
-            and host.state == "running"
-            and host.configuration.get(self.id) is not None
-        )
+        return self.machine.serves and self.machine.live_host.configuration.get(self.id) is not None
 
     @property
     def data(self) -> StoreReplica:
@@ -67,8 +62,7 @@ class HostView:
 
     def unheard(self, store: str, key: str) -> frozenset[str]:
         """Return the hosts that were unreachable when the key's partition moved here."""
-        host = self.machine.host
-        assert host is not None
+        host = self.machine.live_host
         return host.runtime.stores.rebalancer.unheard(
             self.data.partition_of(store, key), self.data.stores()[store]
         )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import lru_cache
+from itertools import combinations
 
 from quorate.chaos.virtual.stores.host_view import HostView
 from quorate.chaos.virtual.stores.invariants import Oracle
@@ -42,7 +43,7 @@ def differs(watch: Oracle, members: set[str]) -> str:
                 return f"{host.id} has updates that {peer.id} lacks"
     placement = _placement(ring)
     for store in watch.stores:
-        for one, other in _pairs(hosts):
+        for one, other in combinations(hosts, 2):
             if len(hosts) <= store.replicas:
                 shared = frozenset(range(PARTITIONS))
             else:
@@ -53,13 +54,6 @@ def differs(watch: Oracle, members: set[str]) -> str:
                 if found:
                     return found
     return ""
-
-
-def _pairs(hosts: list[HostView]) -> Iterator[tuple[HostView, HostView]]:
-    """Yield all pairs of hosts. Adjacent pairs would suffice only if every host owned every key."""
-    for at, one in enumerate(hosts):
-        for other in hosts[at + 1 :]:
-            yield one, other
 
 
 def _difference(store: str, one: HostView, other: HostView) -> str:

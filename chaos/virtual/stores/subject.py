@@ -44,16 +44,7 @@ class StoresSubject(Subject):
         self.hosts = {host_id: HostCalls(place, self.watch) for host_id, place in places.items()}
         self._ids = count(1)
         self.clients = [
-            Client(
-                f"s{number}",
-                queue=world.queue,
-                hosts=list(self.hosts.values()),
-                seed=options.seed,
-                load=self.load,
-                calls=self.calls,
-                ids=self._ids,
-                transcript=world.transcript,
-            )
+            Client(f"s{number}", world, list(self.hosts.values()), self.load, self.calls, self._ids)
             for number in range(self.load.sessions)
         ]
         self._copied: dict[str, set[Dot]] = {}

@@ -195,6 +195,9 @@ def make(scene: Scene | None = None) -> Run:
             faults.append({**body, "phase": "end", "t": ns(end)})
     verdicts = [models.check("register", pair(events)).as_dict()] if scene.evaluate else []
     run = {
+        "command": "quorate chaos run --workload register --nemesis isolate-leader,pause "
+        f"--hosts {len(scene.hosts)} --seconds {scene.seconds:g} --seed {scene.seed}"
+        + (" --plant read-from-deposed-leader" if scene.stale else ""),
         "options": {
             "workload": "register",
             "nemesis": "isolate-leader,pause",

@@ -159,7 +159,6 @@ def test_recovery_is_the_first_call_made_after_the_end_and_the_slowest_host() ->
     assert one.every_s == pytest.approx(0.9)
     assert one.slow == ()
     assert one.pace_s == pytest.approx(0.85)  # 8 answers from 2.85 to 3.35, of 10 before
-    assert one.silence_s == pytest.approx(0.6)
 
 
 def test_a_host_that_never_came_back_is_named() -> None:
@@ -176,26 +175,6 @@ def test_nothing_is_measured_of_a_fault_that_never_ended_or_ended_under_another(
     assert (slow.alone, slow.pace_s) == (False, None)
     assert slow.first_s is not None
     assert (kill.watched_s, kill.first_s, kill.every_s, kill.slow) == (0.0, None, None, ())
-
-
-def test_silence_needs_somebody_who_asks() -> None:
-    """Two seconds without a call are not an outage, but half a second of waiting is."""
-    calls = [call("a/1", 0.0, 0.1), call("a/1", 2.1, 2.6), call("a/2", 1.0, None, "unknown")]
-    ends = [0.1, 2.6]
-    two, three = recovery.asked(calls[:2]), recovery.asked(sorted(calls, key=lambda c: c.start))
-    assert three == [(0.0, 0.1), (1.0, 1.0), (2.1, 2.6)]
-    assert recovery.longest_silence(two, ends, 0.0, 2.6) == pytest.approx(0.5)
-    assert recovery.longest_silence(three, ends, 0.0, 2.6) == pytest.approx(1.6)
-    assert recovery.longest_silence([], [], 0.0, 5.0) == 0.0
-
-
-def test_clients_that_are_down_with_their_hosts_would_ask() -> None:
-    calls = [call("a/1", 0.0, 0.1), call("a/1", 3.5, 3.6)]
-    down = fault("restart-all", 1.0, 4.0, ("a",))
-    (one,) = recovery.recoveries(calls, [down], 5.0)
-    assert one.silence_s == pytest.approx(2.6)
-    (cut,) = recovery.recoveries(calls, [fault("isolate", 1.0, 4.0, ("a",))], 5.0)
-    assert cut.silence_s == pytest.approx(0.1)
 
 
 # --- faults ---------------------------------------------------------------------------------------

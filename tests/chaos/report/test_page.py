@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.report import markup, tables
+from quorate.chaos.report import markup
 from quorate.chaos.report.page import page, write_report
 from quorate.chaos.report.run_data import RunData, recorded
 from tests.chaos.report.support import Node, event, parse, record, struck
@@ -110,7 +110,6 @@ def test_versions_options_and_seed_are_reported(broken: Node) -> None:
         ({"verdict": "nonsense"}, "unknown"),
         ({}, "unknown"),
         ({"verdicts": [{"verdict": "held"}, {"verdict": "broken"}]}, "broken"),
-        ({"verdicts": {"register": {"verdict": "held"}}}, "held"),
         ({"verdicts": [{"verdict": "held"}, {"verdict": "unknown"}]}, "unknown"),
         ({"verdicts": 7, "options": 3, "notes": 5, "versions": None}, "unknown"),
     ],
@@ -232,12 +231,6 @@ def test_the_page_needs_no_network(broken: Node, stale: Run) -> None:
     assert not [n for n in broken.every() if {"src", "href"} & set(n.attributes)]
     policies = [n.attributes["content"] for n in broken.all("meta") if "http-equiv" in n.attributes]
     assert policies[0].startswith("default-src 'none'")
-
-
-def test_the_command_is_safe_to_paste() -> None:
-    run = {"options": {"workload": "my mod:X; rm", "nemesis": "a+b", "hosts": 3, "seed": 0}}
-    found = tables.command(run)
-    assert found == "quorate chaos run --workload 'my mod:X; rm' --nemesis a+b --hosts 3 --seed 0"
 
 
 # --- small ----------------------------------------------------------------------------------------

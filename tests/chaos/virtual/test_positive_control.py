@@ -36,3 +36,9 @@ def test_the_old_command_runs_the_group(capsys: pytest.CaptureFixture[str]) -> N
     assert "seed 1, group: held" in capsys.readouterr().out
     assert main(["--seeds", "3", "--plant", "S13", "--jobs", "1"]) == 0
     assert "cannot read" in capsys.readouterr().out
+
+
+def test_the_control_restarts_a_killed_host():
+    command = [sys.executable, "-m", "quorate.chaos.virtual.control", "--seed", "8"]
+    completed = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "writes answered" in completed.stdout, completed.stderr

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
+from types import SimpleNamespace
 
 import pytest
 
 from quorate import __main__ as command
-from quorate.chaos.cli import arguments
+from quorate.chaos.cli import arguments, virtual
 from quorate.core.errors import UsageError
 
 
@@ -30,8 +32,8 @@ def test_options_match_the_flags_and_their_replay_command() -> None:
     options = arguments.options_of(args)
     assert (options.workload, options.nemesis, options.seed) == ("names", "pause", 9)
     assert options.settings == {"timeout_s": 2.5, "cluster": "x"}
-    again = arguments.build().parse_args(options.command().split()[2:])
-    assert arguments.options_of(again).seconds == 5.0
+    again = arguments.build().parse_args(shlex.split(options.command())[2:])
+    assert arguments.options_of(again) == options
     with pytest.raises(UsageError, match="NAME=VALUE"):
         arguments.options_of(arguments.build().parse_args(["run", "--set", "x"]))
 
@@ -45,3 +47,9 @@ def test_the_main_command_dispatches_to_chaos(
     monkeypatch.setattr(sys, "argv", ["quorate", "chaos", "list"])
     assert command.main() == 0
     assert "isolate-leader" in capsys.readouterr().out
+
+
+def test_an_undecided_seed_does_not_hide_a_broken_one():
+    reports = [SimpleNamespace(verdict=verdict) for verdict in ("held", "unknown", "broken")]
+    codes = [virtual._code(SimpleNamespace(plant=None), reports[:count]) for count in (1, 2, 3)]
+    assert codes == [0, 3, 1]
