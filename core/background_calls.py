@@ -15,7 +15,14 @@ from itertools import count
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from quorate.core.errors import Overloaded, RemovedFromCluster, StartFailed, Stopped, Unavailable
+from quorate.core.errors import (
+    Overloaded,
+    RemovedFromCluster,
+    StartFailed,
+    Stopped,
+    StorageFull,
+    Unavailable,
+)
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
@@ -58,10 +65,10 @@ def end_background(token: Token[Any]) -> None:
 
 
 async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
-    """Await a call. In background work, repeat it while it is refused for overload.
+    """Await a call. In background work, repeat it while it is refused for overload or space.
 
     The option `timeout` limits all attempts together. Without it, each has the default timeout, so
-    any failure other than overload still ends the call.
+    any other failure still ends the call.
     """
     if (work := background.get()) is None:
         return await call(*args, **options)
@@ -71,7 +78,9 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
         while True:
             try:
                 return await call(*args, **options)
-            except OverloadTimeout as refusal:
+            except (OverloadTimeout, StorageFull) as refusal:
+                if isinstance(refusal, StorageFull) and refusal.retry_after is None:
+                    raise  # only one disk is full, so the work can succeed on another host
                 backoff = backoff_s(next(refusals), BACKOFF_FIRST_S, DELAY_MAX_S, work.rng.random())
                 wait_s = (refusal.retry_after or 0.0) + backoff
                 deadline = math.inf if timeout is None else began + timeout
@@ -86,7 +95,7 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
         end_background(token)
 
 
-def _may_have_effects(refusal: Overloaded) -> bool:
+def _may_have_effects(refusal: Unavailable) -> bool:
     return refusal.outcome != "not_applied" or RAISED_IN in vars(refusal)
 
 

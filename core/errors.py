@@ -383,7 +383,13 @@ class StartFailed(NotCommitted):
 
 
 class StorageFull(NotCommitted):
-    """The disk of the host that must write is full. Writes resume when there is space."""
+    """The disks that must store a write are full. Writes resume when there is space.
+
+    Attributes:
+        retry_after: Seconds to wait if the whole cluster refuses new data, or else None.
+    """
+
+    retry_after: float | None = None
 
 
 class Stopped(NotCommitted):

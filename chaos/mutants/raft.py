@@ -19,7 +19,7 @@ from quorate.chaos.mutants.mutant import (
     mutant,
 )
 from quorate.chaos.patches import Change
-from quorate.core.group import submitter
+from quorate.core.group import proposer, submitter
 from quorate.core.group.pending import Batch, Ended, Pending
 from quorate.core.group.proposer import Proposer
 from quorate.core.raft import compaction, driver, node
@@ -41,6 +41,7 @@ from quorate.core.storage.folder import make_folder
 from quorate.hosts.datadir import folder
 from quorate.hosts.runtime import runtime
 
+FILLING = {"kinds": ("fill_disks",)}
 LATE_S = 0.5
 """How late the bugs that acknowledge early write. A kill does not lose unsynced writes on a real
 disk, so they behave like a host that syncs twice a second.
@@ -359,6 +360,8 @@ MUTANTS = (
         with_driver(UncheckedSnapshots),
         world={"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
     ),
+    _mutant("no-reserve", (proposer, "adds_data", lambda _: False), world=FILLING),
+    _mutant("deletes-need-space", (proposer, "adds_data", lambda _: True), world=FILLING),
     _mutant("S11", with_part(NoCheckQuorum), with_part(NoPreVote), with_driver(UnconfirmedReads)),
     _mutant(
         "S12",

@@ -156,6 +156,9 @@ class VirtualFolder(DataFolder):
         )
         self._places.remove_others(self.journal.generation)
 
+    def space(self) -> tuple[int, int]:
+        return self._disk.model.space
+
     @property
     def has_stores(self) -> bool:
         return self._disk.has_stores

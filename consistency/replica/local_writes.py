@@ -41,10 +41,15 @@ from quorate.core.errors import (
     UsageError,
     WrongType,
 )
+from quorate.core.group.space_quota import SpaceQuota, is_internal
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.tuples import maker
 
 UPDATE_OVERHEAD_BYTES = 64
+
+
+REMOVALS = frozenset(("reset", "clear", "remove", "delete"))
+"""The CRDT operations that add no data."""
 
 
 class Update(NamedTuple):
@@ -104,6 +109,8 @@ class Writer:
         """The last sequence in a log record."""
         self.check_caller: Callable[[], object] = lambda: None
         """Raises an error if called from the wrong event loop or thread."""
+        self.space = SpaceQuota()
+        """Charged for a program's stores. Turns and topics are charged before their updates."""
         self.is_hidden: Callable[[str, str], bool] = lambda store, key: False
         """Given (store, key), whether a strong record hides the key's CRDT. A write then replaces
         it.
@@ -177,6 +184,8 @@ class Writer:
         check_key(key)
         size_bytes = 0 if value is None else len(value)
         self._check(key, size_bytes)
+        if self.space.is_limited and value is not None and not is_internal(store):
+            self.space.charge(len(key) + size_bytes)
         held = self._store(store)
         state = held.states.get(key) or held.load(key)
         if state is None:
@@ -219,6 +228,8 @@ class Writer:
         """Apply an operation to a CRDT, creating the CRDT if necessary."""
         check_key(key)
         self._check(key, 0)
+        if self.space.is_limited and op not in REMOVALS and not is_internal(store):
+            self.space.charge(UPDATE_OVERHEAD_BYTES)
         held = self._store(store)
         state = held.states.get(key) or held.load(key)
         if state is None:

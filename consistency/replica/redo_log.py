@@ -10,6 +10,7 @@ A record's key is its position, `group << 20 | index in the group`. `batches.py`
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import KW_ONLY, dataclass
@@ -65,6 +66,8 @@ class RedoLog:
         self.own: deque[OwnRecord] = deque()
         self.own_bytes = 0
         self._foreign: deque[int] = deque()
+        self.room_bytes = math.inf
+        """What the disk can spare for the records that an absent host lacks."""
         self._forming: list[tuple[int, bytes]] = []
         self._meta: dict[bytes, bytes] = {}
         self._committing: list[tuple[int, bytes]] = []
@@ -277,7 +280,7 @@ class RedoLog:
         config = self.config
         while self.own and self.own[0].position < bound:
             over = (
-                self.own_bytes > config.retained_bytes_max
+                self.own_bytes > min(config.retained_bytes_max, self.room_bytes)
                 or len(self.own) > config.retained_records_max
             )
             if self.own[0].position > acked_position:

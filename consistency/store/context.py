@@ -152,6 +152,7 @@ class StoreContext(ReplicaHooks):
         self._replica = replica
         replica.merger.pinned = self._pinned
         replica.writer.is_hidden = self.hidden.before_write
+        replica.writer.space = self.group.space
         replica.writer.check_caller = self.group.own_loop.check
         self.placement, self.epoch = replica.placement, replica.key_owners.epoch
 

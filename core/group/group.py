@@ -124,6 +124,7 @@ class Group:
             limits=self.limits,
             storage_full=self.storage_full,
         )
+        self.space = self.submitter.proposer.space
         self.versions = CommandVersions(self)
         self.once = HostIdempotentProposer(self, self.versions)
         self.large = HostLargeValues(self)

@@ -39,6 +39,7 @@ from quorate.core.group.pending import (
     Waiter,
 )
 from quorate.core.group.send_window import SendWindow
+from quorate.core.group.space_quota import SpaceQuota, adds_data
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
 
@@ -94,6 +95,7 @@ class Proposer:
     sent_at: float = 0.0
     counters: Counters = field(default_factory=Counters)
     backlog: WriteBacklog = field(default_factory=WriteBacklog)
+    space: SpaceQuota = field(default_factory=SpaceQuota)
     window: SendWindow = field(init=False)
 
     def __post_init__(self) -> None:
@@ -243,14 +245,15 @@ class Proposer:
         sequence = session.next_sequence
         admitted: list[Pending] = []
         late: Ended = []
-        moved_bytes = 0
+        moved_bytes, is_limited = 0, self.space.is_limited
         for pending in self.waiting:
             size_bytes = pending.size_bytes
             if room_ops <= 0 or (room_bytes < size_bytes and (admitted or not is_free)):
                 break
-            if backlog.is_standing and (
-                refusal := backlog.admission.on_start(ticket_of(pending), now)
-            ):
+            refusal = backlog.is_standing and backlog.admission.on_start(ticket_of(pending), now)
+            if is_limited and not refusal and adds_data(pending.command):
+                refusal = self.space.refusal_of(size_bytes)
+            if refusal:
                 late.append((pending, refusal))
                 continue
             room_ops -= 1

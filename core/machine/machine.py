@@ -331,6 +331,10 @@ class Machine(MachineReads):
         self.applied_index = index
         self.applied_term = term
 
+    def fit_events(self, room_bytes: float) -> None:
+        """Limit the history on this host only. The digest does not cover its length."""
+        self._events.fit(room_bytes)
+
     def skip_revisions(self, trusted: int, revision: int) -> None:
         """Raise the revision to `revision`; watches cannot resume between `trusted` and there.
 

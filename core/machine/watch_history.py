@@ -11,6 +11,7 @@ is reloaded after a restart.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import suppress
@@ -62,6 +63,7 @@ class EventLog:
         "_ring_events",
         "_ring_firsts",
         "_ring_sizes",
+        "_room_bytes",
         "_store",
         "_trimmed_to",
         "closed_bytes",
@@ -77,6 +79,7 @@ class EventLog:
         self, store: Store, revision: int, keep_revisions: int, meta: Mapping[str, Any]
     ) -> None:
         self._store = store
+        self._room_bytes = math.inf
         self._keep_revisions = keep_revisions
         self.revision = revision
         self.oldest_revision: int = meta.get("events_oldest", 1)
@@ -129,6 +132,11 @@ class EventLog:
             if row is not None and type(limit := codec.loads(row[HEADER_BYTES:])) is int:
                 return limit
         return EVENTS_KEEP_BYTES
+
+    def fit(self, room_bytes: float) -> None:
+        """Keep at most what this host's disk can spare, from the next entry on."""
+        self._room_bytes = room_bytes
+        self.is_trimming |= self.closed_bytes > room_bytes
 
     def meta(self) -> dict[str, Any]:
         """Return the fields that the constructor reads."""
@@ -216,7 +224,7 @@ class EventLog:
 
     def _trim(self, work_bytes: int) -> None:
         """Delete the oldest rows that exceed a limit. The next entry continues a large excess."""
-        bytes_max, deleted_bytes = self.bytes_max, 0
+        bytes_max, deleted_bytes = min(self.bytes_max, self._room_bytes), 0
         for first, size_bytes, following in self._closed_rows():
             if first >= self.floor:
                 if self.closed_bytes <= bytes_max and following > self.oldest_revision:

@@ -7,6 +7,7 @@ needs no snapshot.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -57,6 +58,8 @@ class LogCompactor:
     on_flushed: Callable[[Exception | None], None]
 
     def __post_init__(self) -> None:
+        self.room_bytes = math.inf
+        """What the disk can spare for trailing entries."""
         self._flushing = False
         self._flushed_at = 0.0
         self._keep: int | None = None
@@ -92,8 +95,9 @@ class LogCompactor:
         """Drop one slice of the entries that the durable state covers, but not the latest."""
         journal, settings = self.node.journal, self.node.settings
         keep, slack = settings.trailing_entries, settings.compact_slack_entries
-        if journal.bytes_since_base > settings.trailing_bytes_max:
-            keep = int(len(journal) * settings.trailing_bytes_max / journal.bytes_since_base)
+        bytes_max = min(settings.trailing_bytes_max, self.room_bytes)
+        if journal.bytes_since_base > bytes_max:
+            keep = int(len(journal) * bytes_max / journal.bytes_since_base)
             slack = 0
         if self._keep is not None:
             keep, slack, self._keep = self._keep, 0, None

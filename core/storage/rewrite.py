@@ -14,12 +14,14 @@ Invariants:
 from __future__ import annotations
 
 import os
+import shutil
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import BinaryIO, Final, Protocol
 
 from quorate.core.errors import Overloaded, QuorateError, Stopped, StorageFailed, StorageFull
 from quorate.core.storage.committer import Committer, Transaction
@@ -34,7 +36,7 @@ from quorate.core.storage.permissions import FOLDER_MODE
 from quorate.core.storage.worker import Worker
 
 RESERVE_BYTES: Final = 32 << 20
-"""The disk space that the copy must leave for the store's own commits."""
+"""The disk space that the copy must leave for the store's own commits, or less on a small disk."""
 BACKLOG_BYTES_MAX: Final = 256 << 20
 """The rewrite is abandoned if the commits that the copy lacks take more memory than this."""
 OP_OVERHEAD_BYTES: Final = 160
@@ -89,11 +91,12 @@ class Rewrite:
         self._worker = Worker(answers.leave, f"rewrite {engine.path.name}")
         self._spare: OpenFile | None = None
         """The file that the engine does not use: first the copy, and in the end the old one."""
+        self._old_file: BinaryIO | None = None
         self._backlog: deque[Op] = deque()
         self._backlog_bytes = self._transactions = 0
         self._after_commit: Callable[[], None] | None = None
         self._error: BaseException | None = None
-        self._is_renamed = self._is_ending = self._is_closed = False
+        self._is_renamed = self._is_adopted = self._is_ending = self._is_closed = False
         self._worker.run(partial(self._prepare, engine.live_bytes()), self._step(self._copy))
 
     def record(self, writer: LmdbWriter) -> None:
@@ -123,9 +126,8 @@ class Rewrite:
     # --- the steps, in order ----------------------------------------------------------------------
 
     def _prepare(self, live_bytes: int) -> None:
-        wanted, free = live_bytes + RESERVE_BYTES, free_bytes(self._engine.path)
-        if free < wanted:
-            raise StorageFull(f"a copy needs {wanted >> 20} MiB, and {free >> 20} MiB are free")
+        if (missing := missing_bytes(self._engine.path, live_bytes)) > 0:
+            raise StorageFull(f"a copy needs {(missing >> 20) + 1} MiB more than are free")
         self._folder.mkdir(FOLDER_MODE)
 
     def _copy(self, _: None) -> None:
@@ -174,6 +176,7 @@ class Rewrite:
 
     def _rename(self) -> None:
         target = self._engine.path / DATA_FILE
+        self._old_file = target.open("r+b")
         (self._folder / DATA_FILE).replace(target)
         self._is_renamed = True
         os.utime(
@@ -187,6 +190,7 @@ class Rewrite:
             return
         if error is None:
             self._spare = self._engine.adopt(self._spare, transaction)
+            self._is_adopted = True
         self._end(error)
 
     def _step(self, action: Callable[..., None]) -> Callable[[object, BaseException | None], None]:
@@ -218,6 +222,12 @@ class Rewrite:
         spare, self._spare = self._spare, None
         if spare is not None:
             self._engine.close_file(spare)
+        old_file, self._old_file = self._old_file, None
+        if old_file is not None:
+            with old_file, suppress(OSError):
+                # A forked child would keep the blocks. A hard link is somebody's copy, and stays.
+                if self._is_adopted and not os.fstat(old_file.fileno()).st_nlink:
+                    old_file.truncate(0)
         remove_tree(self._folder)
 
     def _finish(self, outcome: Exception | None) -> None:
@@ -236,6 +246,12 @@ class Rewrite:
         if isinstance(error, (Overloaded, Stopped, StorageFull)):
             return type(error)(text)
         return StorageFull(text) if code_of(error) in FULL else StorageFailed(text)
+
+
+def missing_bytes(folder: Path, live_bytes: int) -> int:
+    """Return how much space the disk lacks for a copy of this size. Raises `OSError`."""
+    reserve_bytes = min(RESERVE_BYTES, shutil.disk_usage(folder).total // 16)
+    return live_bytes + reserve_bytes - free_bytes(folder)
 
 
 def _size_bytes(op: Op) -> int:

@@ -13,15 +13,18 @@ from quorate.core.group.claims import Claims
 from quorate.core.group.locks import Lock
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.lmdb_engine import LmdbEngine
+from quorate.core.storage.rewrite import missing_bytes
 from quorate.core.tasks import shield
 from quorate.hosts.datadir.folder import completion
 from quorate.hosts.datadir.free_pages import free_pages_bytes, is_wasteful
+from quorate.hosts.datadir.reserve import DiskReserve
 from quorate.hosts.datadir.usage import DiskUsage
 from quorate.hosts.logs.host_log import HostLog
 
 LOCK: Final = "quorate.disk.compaction"
 LOCK_TTL_S: Final = 15.0
 CHECK_EVERY_S: Final = 5.0
+URGENT_CHECK_EVERY_S: Final = 1.0
 WASTEFUL_CHECKS: Final = 6
 """A file must be wasteful at this many checks in a row, because a busy one reuses its pages."""
 RETRY_AFTER_S: Final = 60.0
@@ -32,8 +35,8 @@ WORK: Final = "disk compaction"
 class Compactor:
     """Rewrites the files of one host while it holds the cluster's compaction lock."""
 
-    def __init__(self, disk: DiskUsage, claims: Claims, log: HostLog) -> None:
-        self._disk, self._claims, self._log = disk, claims, log
+    def __init__(self, disk: DiskUsage, reserve: DiskReserve, claims: Claims, log: HostLog) -> None:
+        self._disk, self._reserve, self._claims, self._log = disk, reserve, claims, log
         self._tasks = TaskSet(claims.group.own_loop, "compaction")
         self._rewrites = self._freed_bytes = 0
         self._rewriting: asyncio.Future[None] | None = None
@@ -58,11 +61,11 @@ class Compactor:
     async def _run(self) -> None:
         error_log, checks = self._claims.group.error_log, Counter[str]()
         while True:
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(URGENT_CHECK_EVERY_S if self._reserve.is_near else CHECK_EVERY_S)
             try:
                 files = self._disk.files().items()
                 checks = Counter({name: checks[name] + 1 for name, f in files if is_wasteful(f)})
-                if due := [name for name, count in checks.items() if count >= WASTEFUL_CHECKS]:
+                if due := [name for name, file in files if self._is_due(file, checks[name])]:
                     async with self._lock(LOCK_TTL_S, wait=False):
                         await self._rewrite(due)
                     checks.clear()
@@ -71,7 +74,17 @@ class Compactor:
                 continue
             except QuorateError as error:
                 error_log.ended(WORK, error, every_s=RETRY_AFTER_S)
-                await asyncio.sleep(RETRY_AFTER_S)
+                await asyncio.sleep(CHECK_EVERY_S if self._reserve.is_near else RETRY_AFTER_S)
+
+    def _is_due(self, file: LmdbEngine, wasteful_checks: int) -> bool:
+        """Near the reserve, a smaller gain is worth a rewrite, as soon as the copy fits."""
+        if self._reserve.is_near:
+            live_bytes = file.live_bytes()
+            gain_bytes_min = max(self._reserve.size_bytes, live_bytes) // 8
+            with suppress(OSError):
+                fits = missing_bytes(file.path, live_bytes) <= 0
+                return fits and free_pages_bytes(file) >= gain_bytes_min
+        return wasteful_checks >= WASTEFUL_CHECKS
 
     async def compact(self, timeout_s: float) -> list[dict[str, Any]]:
         """Rewrite every file that has free pages, once no other host is compacting.

@@ -206,9 +206,10 @@ CLOCK_APART_S: Final = 5.0
 PERSISTENT_ERRORS_SHOWN: Final = 3
 QUEUES_SHOWN: Final = 3
 
-CRITICAL: Final = ("out_of_service", "no_member", "no_quorum", "no_leader")
+CRITICAL: Final = ("out_of_service", "no_member", "no_space", "no_quorum", "no_leader")
 STATES: Final = {
     "out_of_service": "out of service",
+    "no_space": "disk full",
     "no_quorum": "no quorum",
     "down": "down",
     "silent": "no answer",
@@ -361,7 +362,21 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
     effect = "strong reads and writes, locks and agent starts fail"
     reports = (found.own, *found.reports.values())
     copies = next(filter(None, (report.get("waits_for_copies") for report in reports)), "")
-    if len(able) < needed:
+    full = [
+        host
+        for host, report in sorted(found.reports.items())
+        if host in voters and (report.get("at_reserve") or report["storage_full"])
+    ]
+    present = set(voters) - set(found.absent)
+    if len(present) - len(full) < needed <= len(present):
+        result, remedy = "writes that add data are refused", "Delete data, or enlarge the disks."
+        if len(able) < needed:
+            result, remedy = effect, "Free some space, or check whether the disks hang."
+        what = f"there is no disk space on {_names(full)}, so {result}"
+        remedy += " Writes then resume automatically. `quorate disk usage` shows the data."
+        contents = found.reports[full[0]].get("disk_contents", "")
+        yield DetectedProblem("no_space", full, what, remedy, contents)
+    elif len(able) < needed:
         missing = sorted(set(voters) - set(able))
         some = "" if needed - len(able) == len(missing) else f"at least {needed - len(able)} of "
         what = (
@@ -369,7 +384,7 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
             f"{_count(len(voters), 'voter')} available and {needed} needed"
         )
         remedy = f"Bring back {some}{_names(missing)}."
-        if len(set(voters) - set(found.absent)) < needed:
+        if len(present) < needed:
             remedy += (
                 " If the others are running, this side is cut off by a network partition: ask "
                 "one of them. Only if they are permanently lost, run `quorate recover`."
@@ -432,20 +447,19 @@ def _of_links(found: Findings) -> Iterator[DetectedProblem]:
 
 
 def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedProblem]:
-    disk = report["disk"]
+    disk, contents = report["disk"], report.get("disk_contents", "")
     if report["storage_full"] or report["stores_full"]:
         remedy = (
             "Free some space, or check whether the disk hangs. The host then resumes automatically."
         )
-        yield DetectedProblem(
-            "disk_full", [host], f"the disk of host {host} is full or not accepting writes", remedy
-        )
+        what = f"the disk of host {host} is full or not accepting writes"
+        yield DetectedProblem("disk_full", [host], what, remedy, contents)
     else:
         yield from _of_lag(found, host, report)
         if disk and disk["free_bytes"] < _low_bytes(disk):
             what = f"the disk of host {host} has only {disk['free_bytes'] >> 20} MiB left"
             remedy = "Free some space, or enlarge the disk. `quorate disk usage` shows the data."
-            yield DetectedProblem("disk_low", [host], what, remedy)
+            yield DetectedProblem("disk_low", [host], what, remedy, contents)
     ahead_s = report.get("clock_ahead_s", 0)
     if abs(ahead_s) >= CLOCK_APART_S:
         how = f"{_span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'}"

@@ -7,7 +7,6 @@ reports, so fields may be added but never changed.
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections import Counter
 from contextlib import suppress
 from heapq import nlargest
@@ -40,6 +39,8 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "links": runtime.mesh.reachability(),
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),
+        "disk_contents": _disk_contents(runtime),
+        "at_reserve": runtime.reserve.headroom_bytes <= 0,
         "damaged": runtime.group.machine.is_damaged,
         "sync_s": round(runtime.raft.lag.sync_s, 3),
         "disk_hangs": runtime.raft.disk_hangs,
@@ -72,13 +73,26 @@ def _store_owners(runtime: Runtime) -> list[str]:
     return [] if ring is None else sorted({*ring.hosts, *(ring.before or ())})
 
 
+def _disk_contents(runtime: Runtime) -> str:
+    """Name the largest parts of the data folder if its disk is nearly full."""
+    with suppress(QuorateError):
+        if runtime.reserve.is_near:
+            usage = runtime.disk.statistics()
+            sizes = Counter[str](usage["feature_bytes"])
+            sizes.update(
+                {part: usage[f"{part}_bytes"] for part in ("history", "log", "free_pages")}
+            )
+            return ", ".join(f"{part} {size >> 20} MiB" for part, size in sizes.most_common(4))
+    return ""
+
+
 def _disk(runtime: Runtime) -> dict[str, int] | None:
     """Return the disk's free and total bytes and the largest copy of a file, or None if unknown."""
     with suppress(OSError, QuorateError):
-        usage = shutil.disk_usage(runtime.folder.path)
-        if usage.total:
+        free_bytes, size_bytes = runtime.folder.space()
+        if size_bytes:
             copies = [file.live_bytes() for file in runtime.disk.files().values()]
-            space = {"free_bytes": usage.free, "size_bytes": usage.used + usage.free}
+            space = {"free_bytes": free_bytes, "size_bytes": size_bytes}
             return space | {"copy_bytes": max(copies, default=0)}
     return None
 

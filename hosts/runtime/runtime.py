@@ -45,6 +45,7 @@ from quorate.hosts.backup.handler import BackupHandler
 from quorate.hosts.datadir import diverged
 from quorate.hosts.datadir.compaction import Compactor
 from quorate.hosts.datadir.folder import RESTORED, DataFolder
+from quorate.hosts.datadir.reserve import DiskReserve
 from quorate.hosts.datadir.usage import DiskUsage
 from quorate.hosts.health.history import History
 from quorate.hosts.logs.host_log import HostLog
@@ -200,7 +201,8 @@ class Runtime(Hooks):
         self._disruptions: DisruptionMonitor | None = None
         self.history = History(self.group, loop, self.stores, self.agents, self.queues)
         self.disk = DiskUsage(folder, self.stores, self.clock, self._tasks)
-        self.compactor = Compactor(self.disk, self.claims, self.host_log)
+        self.reserve = DiskReserve(self.group, folder, self.disk, self.stores, self.relay.is_up)
+        self.compactor = Compactor(self.disk, self.reserve, self.claims, self.host_log)
         self._takers = {
             DIGEST: self.digests.on_message,
             FOUND: self.bootstrap.on_message,
@@ -316,6 +318,7 @@ class Runtime(Hooks):
         self.request_keeper.start()
         if settings.command_version_max is not None:
             self._tasks.spawn(self.group.versions.store_postponement())
+        self.reserve.start(self.driver)
         self.stores.start()
         self.partition.start()
         self.agents.start(settings.agents)
@@ -506,6 +509,7 @@ class Runtime(Hooks):
         self._check_quorum(has_link_failed=not up and peer in self.configuration.voters)
         self.stores.on_peer(peer, up=up)
         self.relay.on_link(peer, up=up)
+        self.reserve.check()
 
     def _check_quorum(self, *, has_link_failed: bool = False) -> None:
         self.partition.on_links()
@@ -606,7 +610,7 @@ class Runtime(Hooks):
         if failure is not None:
             self.group.break_off(failure)
         self.group.stop()
-        keepers = (self.keeper, self.request_keeper, self.time_keeper)
+        keepers = (self.keeper, self.request_keeper, self.time_keeper, self.reserve)
         for part in (self.digests, *keepers, self.book, self.bootstrap, self.stalemate):
             part.stop()
         if self.driver is not None:

@@ -84,6 +84,7 @@ class UnsequencedMessages:
             )
         row = row._replace(strand=name, number=number)
         replica, data = self._request_handler().plane.replica, row.encode()
+        replica.writer.space.charge(len(data))
         if count > 1:  # the receipt of each message has its own sequence number
             replica.admit(1, len(data))
             replica.writer.head += count - 1

@@ -6,16 +6,19 @@ claims, but never acts as leader, because the allow-list prevents that.
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Sequence
 from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis
-from quorate.core.errors import QuorateError
+from quorate.core.errors import QuorateError, StorageFull
 from quorate.core.raft.driver import RaftDriver
 
 STRANGER_ID = "x"
+DISK_BYTES = 60_000
+"""So small that the log is cut short as well."""
 
 
 # --- an isolated leader ---------------------------------------------------------------------------
@@ -110,6 +113,42 @@ def flip_a_bit(nemesis: Nemesis, rng: random.Random) -> None:
     machine.disk.flips_a_bit = True
 
 
+# --- disks that fill together ---------------------------------------------------------------------
+
+
+def fill_disks(nemesis: Nemesis, rng: random.Random) -> None:
+    """Fill every disk into its reserve. The leader must then refuse puts, but no deletes."""
+    world = nemesis.world
+    if any(machine.disk.model.space[1] for machine in world.machines.values()):
+        return
+    nemesis.note("all disks fill")
+    length_s = rng.uniform(1.0, 3.0)
+    until = world.now + length_s
+
+    def set_space(free_bytes: int, size_bytes: int) -> None:
+        for machine in world.machines.values():
+            machine.disk.model.space = rng.randint(0, free_bytes), size_bytes
+            if machine.incarnation and machine.host and machine.host.state == "running":
+                machine.incarnation.run(machine.host.runtime.reserve.check)
+
+    async def probe(host: Any) -> None:
+        for _ in range(3):  # the hosts need a moment to hear from each other
+            await asyncio.sleep(0.25)
+            try:
+                await host.kv.delete("island/full")
+            except StorageFull as error:
+                if error.retry_after:
+                    world.find("a delete was refused, although the disks have their reserve")
+            await host.kv.put("island/full", 0)
+        if world.now < until and host.group.leads:
+            world.find("puts use up the reserve of the disks")
+
+    set_space(DISK_BYTES // 4, DISK_BYTES)
+    world.queue.after(length_s, lambda: set_space(0, 0))
+    if leader := world.leader():
+        leader.spawn(_quietly(probe(leader.host)))
+
+
 # --- forged messages ------------------------------------------------------------------------------
 
 
@@ -190,5 +229,10 @@ def forged_messages(
     return forged
 
 
-FAULTS: dict[str, Kind] = {"island": island, "forge": forge, "flip_a_bit": flip_a_bit}
+FAULTS: dict[str, Kind] = {
+    "island": island,
+    "forge": forge,
+    "flip_a_bit": flip_a_bit,
+    "fill_disks": fill_disks,
+}
 """These faults, by their names in a schedule."""

@@ -54,6 +54,8 @@ class DiskModel:
     latency_min_s: float = 0.0002
     latency_max_s: float = 0.001
     full: bool = False
+    space: tuple[int, int] = (0, 0)
+    """The free and total bytes that the host measures. By default the disk has no size."""
     failing: bool = False
     fsync_lies: bool = False
     stalled_s: float = 0.0

@@ -125,7 +125,7 @@ class Committer:
         if has_local and plane.replica.vouching.pending:
             await wait_for_actor(plane, until)
         is_strong = bool(buffer.strong or marks or buffer.rows)
-        if has_local and not is_strong:
+        if has_local and not is_strong and not plane.group.space.is_limited:
             self.on_step("asked")
             update = apply_quickly(progress, buffer)
             if update is not None:
@@ -136,6 +136,8 @@ class Committer:
         if not has_local and not is_strong:
             return self._fill_receipt(buffer, None, None, plane.me)
         used = await quota.check_usage(progress, buffer)
+        if plane.group.space.is_limited:
+            plane.group.space.charge(used.local + used.strong - progress.usage.total)
         if buffer.sessions:
             await self._catch_up(buffer, until)
         if has_local:

@@ -1,0 +1,79 @@
+"""Hosts on small real file systems refuse new data, and resume once data is deleted."""
+
+import asyncio
+import os
+import subprocess
+import time
+from contextlib import ExitStack
+
+import pytest
+
+from quorate import Cluster, StorageFull
+from tests.scenarios import run_real
+
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=run_real)]
+
+VALUE = os.urandom(200_000)
+
+
+@pytest.fixture
+def mount(tmp_path):
+    def mount(host, size_mib):
+        (disk := tmp_path / host).mkdir()
+        command = ["mount", "-t", "tmpfs", "-o", f"size={size_mib}m,mode=700", "tmpfs", disk]
+        if subprocess.run(command, capture_output=True, check=False).returncode:
+            pytest.skip("this user may not mount a tmpfs")
+        mounts.callback(subprocess.run, ["umount", "--lazy", disk], check=False)
+
+    with ExitStack() as mounts:
+        yield mount
+
+
+async def fill(table, prefix, patience_s=7):
+    """Write until that has been refused for a while, and return the keys."""
+    keys, written_at = [], time.monotonic()
+    while time.monotonic() - written_at < patience_s:
+        try:
+            await table.put(key := f"{prefix}/{len(keys)}", VALUE)
+            keys.append(key)
+            written_at = time.monotonic()
+        except StorageFull as error:
+            if not error.retry_after:  # the reserve is gone
+                raise
+            await asyncio.sleep(0.2)
+    return keys
+
+
+@pytest.mark.parametrize(("names", "level"), [("a", ""), ("abc", ""), ("abc", "eventual")])
+async def test_deletes_free_full_disks_after_a_restart(tmp_path, mount, names, level):
+    def table(name):
+        host = cluster.hosts[name]
+        return host.store("files", consistency=level) if level else host.kv
+
+    for name in names:
+        mount(name, 96)
+    async with Cluster.local(len(names), folder=tmp_path, timeout_s=60) as cluster:
+        writers = [fill(table(name), f"{name}{n}") for name in names for n in range(16)]
+        keys = [key for written in await asyncio.gather(*writers) for key in written]
+        assert len(keys) > 150
+        problem = (await cluster.hosts["a"].health()).problems[0]
+        assert problem.kind == "no_space"
+        assert (": stores " if level else ": kv ") in problem.text
+        for name in names:
+            await cluster.kill(name)
+        await asyncio.gather(*map(cluster.restart, names))
+        await cluster.ready(60)
+        for key in keys:
+            assert await table("a").get(key) == VALUE
+            await table("a").delete(key)
+        assert len(await fill(table("a"), "again")) > 150
+
+
+async def test_the_small_disk_of_a_leader_stops_no_write(tmp_path, mount):
+    mount("a", 48)
+    async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
+        if (leader := cluster.hosts["a"].group.leader) != "a":
+            await cluster.hosts[leader].transfer_leadership("a")
+        for number in range(300):
+            await cluster.hosts["b"].kv.put(f"files/{number}", VALUE)
+        assert (await cluster.hosts["b"].health()).level == "warning"
