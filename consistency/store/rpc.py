@@ -43,6 +43,7 @@ from quorate.core.group.idempotency import check_request_id
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.group.rpc import STORE_WRITE, Reply
 from quorate.core.group.rpc import answer as answer_request
+from quorate.core.group.space_quota import RETRY_AFTER_S
 from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
@@ -418,6 +419,8 @@ def error_of(name: str, text: str, outcome: str) -> QuorateError:
         return Overloaded(text, retry_after=FULL_RETRY_AFTER_S)
     if isinstance(kind, type) and issubclass(kind, QuorateError):
         made = kind(text)
+        if isinstance(made, errors.StorageFull):
+            made.retry_after = RETRY_AFTER_S
         if made.outcome == outcome:
             return made
     return NotCommitted(text) if outcome == "not_applied" else OutcomeUnknown(text)

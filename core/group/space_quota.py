@@ -16,6 +16,8 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS, STORE_PREFIX
 
 COPIES: Final = 3
 """A value is stored in the log, the state and the history."""
+RECENT_RATIO: Final = 0.8
+"""The share of the recent writes that still counts after each measurement."""
 RETRY_AFTER_S: Final = 1.0
 DATA_NAMESPACES: Final = (AGENT_MESSAGES, OUTBOX, STEPS, "quorate.run.mail", "quorate.run.pieces")
 """The internal namespaces that grow with a program's data. The others keep work moving."""
@@ -27,17 +29,23 @@ class SpaceQuota:
     """What this host may add until the disks are measured again.
 
     Attributes:
-        room_bytes: The space above the reserve on a majority. It is infinite while that is ample.
+        room_bytes: This host's share of the space above the reserve, or infinity if it is ample.
         is_limited: Whether `room_bytes` is finite, so that writes have to be counted.
     """
 
     def __init__(self) -> None:
         self.room_bytes, self.is_limited = math.inf, False
+        self._recent_bytes = 0
+
+    def renew(self, room_bytes: float) -> None:
+        """Start from a new measurement, which may lack writes that are still being replicated."""
+        self._recent_bytes = int(self._recent_bytes * RECENT_RATIO)
+        self.room_bytes, self.is_limited = room_bytes, room_bytes < math.inf
 
     def refusal_of(self, size_bytes: int) -> StorageFull | None:
         """Count a write that adds data, or return the error for it."""
-        if self.room_bytes > 0:
-            self.room_bytes -= COPIES * size_bytes
+        if self.room_bytes > self._recent_bytes:
+            self._recent_bytes += COPIES * size_bytes
             return None
         error = StorageFull(
             "the cluster's disks are full, so nothing was written. Reads and deletes still work: "
@@ -48,7 +56,7 @@ class SpaceQuota:
 
     def charge(self, size_bytes: int) -> None:
         """Count the bytes that a write adds, if any. Raises `StorageFull`."""
-        if size_bytes > 0 and (refusal := self.refusal_of(size_bytes)):
+        if self.is_limited and size_bytes > 0 and (refusal := self.refusal_of(size_bytes)):
             raise refusal
 
 

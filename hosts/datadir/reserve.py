@@ -121,8 +121,10 @@ class DiskReserve:
         ranked = sorted(((known.get(voter, math.inf), voter) for voter in voters), reverse=True)
         majority = ranked[: raft.node.configuration.quorum]
         room_bytes = majority[-1][0] if majority else self.headroom_bytes
-        group.space.is_limited = room_bytes < math.inf
-        group.space.room_bytes = room_bytes - COPIES * group.submitter.proposer.inflight_bytes
+        pending_bytes = group.submitter.proposer.inflight_bytes
+        pending_bytes += self.stores.replica.writer.unsynced_bytes if self.stores.is_open else 0
+        # The other hosts spend the same room until the next check.
+        group.space.renew((room_bytes - COPIES * pending_bytes) / max(1, len(voters)))
         # The others will fill this disk, and a leader would then fail their calls.
         is_outgrown = self.headroom_bytes <= 0 and room_bytes > self.size_bytes
         if is_outgrown and group.leads and now >= self._transfer_at:

@@ -6,9 +6,12 @@ import subprocess
 import time
 from contextlib import ExitStack
 
+import aiohttp
 import pytest
 
-from quorate import Cluster, StorageFull
+from quorate import Cluster, StorageFull, connect
+from quorate.hosts.datadir.folder import DataFolder
+from tests.hosts.client.cluster_support import hosts, ports
 from tests.scenarios import run_real
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=run_real)]
@@ -77,3 +80,16 @@ async def test_the_small_disk_of_a_leader_stops_no_write(tmp_path, mount):
         for number in range(300):
             await cluster.hosts["b"].kv.put(f"files/{number}", VALUE)
         assert (await cluster.hosts["b"].health()).level == "warning"
+
+
+async def test_clients_and_http_get_the_reason(monkeypatch):
+    monkeypatch.setattr(DataFolder, "space", lambda _: (1 << 20, 1 << 30))
+    async with hosts() as cluster, connect(ports(cluster)) as client:
+        with pytest.raises(StorageFull, match="delete data") as refusal:
+            await client.kv.put("key", 1)
+        assert refusal.value.retry_after
+        await client.kv.delete("key")
+        url = f"http://{ports(cluster).removeprefix('http://')}/v1/kv/key"
+        async with aiohttp.request("PUT", url, json={"value": 1}) as response:
+            assert response.status == 507
+            assert "delete data" in await response.text()

@@ -13,6 +13,7 @@ from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
 from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.sets import OrSet, TwoPhaseSet
+from quorate.consistency.replica.local_writes import REMOVALS
 from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.session import Session
 from quorate.core import codec
@@ -276,7 +277,7 @@ class TurnBuffer:
         self._admit_local(not draft.ops, size_bytes)
         draft.add(op, args, state)
         self.local_bytes += size_bytes
-        self.op_bytes += size_bytes
+        self.op_bytes += 0 if op in REMOVALS else size_bytes
         self.drafts[key] = draft
         return self._asked(asked)
 

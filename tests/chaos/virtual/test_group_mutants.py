@@ -23,6 +23,8 @@ KNOWN = {
     "S8": (2, "differs"),
     "S9": (5, "has not ended"),
     "S9-retries": (2, "two effects"),
+    "no-reserve": (1, "use up the reserve"),
+    "deletes-need-space": (1, "a delete was refused"),
     "S10": (2, "counts entry"),
     "S11": (3, "before"),
     "S12": (21, "two leaders"),

@@ -248,3 +248,15 @@ def test_kill_9_at_each_step_loses_no_acknowledged_commit(tmp_path):
         assert keys in (list(range(acknowledged)), list(range(acknowledged + 1))), step
         assert not list(tmp_path.glob("rewrite-*"))
         acknowledged = len(keys)
+
+
+@pytest.mark.parametrize("is_linked", [False, True])
+def test_an_inherited_descriptor_keeps_no_space_but_a_hard_link_its_data(tmp_path, is_linked):
+    load = Load(lmdb_bench(tmp_path / "store"))
+    path = load.engine.path / "data.mdb"
+    if is_linked:
+        (tmp_path / "link").hardlink_to(path)
+    with path.open("rb") as inherited:
+        assert load.rewrite() is None
+        assert bool(inherited.read(1)) == is_linked
+    load.check_reopened()
