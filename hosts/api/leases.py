@@ -6,6 +6,7 @@ Unlike a lease from `host.leases.grant`, such a lease is not renewed by the host
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from msgspec import UNSET, Struct, UnsetType
@@ -14,9 +15,11 @@ from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import LeaseId, Seconds
 from quorate.hosts.api.operation import Command, Operation
+from quorate.hosts.settings.roles import Role, demand
 
 if TYPE_CHECKING:
     from quorate.core.machine import commands
+    from quorate.hosts.host import Host
 
 SECTION = "Keys, names and locks"
 TTL_MAX_S: Final = 7 * 24 * 3600
@@ -40,9 +43,20 @@ class Revoked(Struct):
     revoked: LeaseId
 
 
-def _lease_id(request: OneLease) -> int:
+def check_leases(role: Role, host: Host, leases: Container[int]) -> None:
+    """Raise `Forbidden` if an application tries to change the lease of a host's agents."""
+    if role == "application":
+        from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, read_row
+
+        for record in host.runtime.group.machine.kv_rows(PREFIX, NAMESPACE):
+            if (row := read_row(record.value)) and row.lease and row.lease in leases:
+                demand("operate", role, "changing the lease of a host")
+
+
+def _lease_id(call: Call, request: OneLease) -> int:
     if not re.fullmatch("[0-9]{1,19}", request.lease):
         raise UsageError(f"lease {request.lease!r:.60}: expected an ID returned by POST /v1/leases")
+    check_leases(call.role, call.host, [int(request.lease)])
     return int(request.lease)
 
 
@@ -93,7 +107,7 @@ async def keep(call: Call, request: OneLease) -> Lease:
 
     This restarts its TTL. Returns 404 if the lease has ended.
     """
-    lease = _lease_id(request)
+    lease = _lease_id(call, request)
     if not await call.host.leases.keep(lease, call.timeout):
         raise NotFound(f"lease {lease} is gone")
     return Lease(str(lease))
@@ -114,7 +128,7 @@ async def revoke(call: Call, request: OneLease) -> Revoked:
     from quorate.core.group.leases import THING
     from quorate.core.machine import commands, results
 
-    lease = _lease_id(request)
+    lease = _lease_id(call, request)
     result = await _propose(call, f"{THING}\0{lease}", commands.lease_revoke(lease))
     results.raise_for(result, f"lease {lease}")
     return Revoked(str(lease))
