@@ -26,6 +26,7 @@ from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
 from quorate.consistency.replica.tombstone_collector import Collector
+from quorate.consistency.store.catalog import Catalog
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.hosts.datadir import folder
@@ -307,9 +308,14 @@ SHORT_LOGS = partial(ReplicaConfig, flush_s=0.5, retained_records_max=4)
 """Forces a returning host to compare whole states."""
 
 
+def only_if_leading(catalog: Any, refresh: Any = Catalog.refresh_deletions) -> list[str]:
+    return refresh(catalog) if catalog._group.leads else []
+
+
 _mutant = partial(mutant, "stores")
 
 MUTANTS = (
+    _mutant("store-deleted-only-on-leader", (Catalog, "refresh_deletions", only_if_leading)),
     _mutant(
         "no-read-your-writes",
         (StoreReplica, "covers", covers_anything),

@@ -47,10 +47,15 @@ class StoreLogStorage(BaseLogStorage):
     """Adapts a store and its keyspace to `LogStorage`."""
 
     def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:
-        super().__init__(core.plane, store.name, core.plane.group)
+        super().__init__(core.plane, core.name, core.plane.group)
         self._store = store
         self._plain = plain
         self._core = core
+
+    @property
+    def actor(self) -> int:
+        self._core.refuse_deleted()  # every append asks for the actor
+        return super().actor
 
     def is_whole(self) -> bool:
         return self._core.whole
@@ -59,6 +64,7 @@ class StoreLogStorage(BaseLogStorage):
         return self._plain
 
     async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+        self._core.refuse_deleted()
         if level == "local" and session is None:
             return
         probe = "\0cover"
@@ -81,7 +87,7 @@ class StoreLogStorage(BaseLogStorage):
         plane = self._plane
         plane.check()
         until = plane.until(timeout)
-        update = plane.replica.put(self._store.name, key, codec.encode_value(value))
+        update = plane.replica.put(self._core.name, key, codec.encode_value(value))
         return self._durable(update, until)
 
     async def _durable(self, update: Update, until: float) -> EventReceipt:

@@ -68,6 +68,8 @@ class ReplicaComponents:
         self.now = clock.monotonic
         self.scheduler = scheduler
         self.stopped = False
+        self.deleted: set[str] = set()
+        """The deleted stores. Exchanges and moves ignore what is left of them."""
         self._pumping = False
         self._notices_wait = False
         self._routed_by: object = None

@@ -10,7 +10,7 @@ from hashlib import blake2b
 from typing import Any
 
 from quorate.consistency.replica.definitions import Conflict
-from quorate.consistency.replica.key_states import CONFLICTS, StoreStates
+from quorate.consistency.replica.key_states import CONFLICTS, REMOVED_MAX_KEYS, StoreStates
 from quorate.consistency.replica.states import RegisterEntry, entry_of
 from quorate.core import codec
 from quorate.core.storage.state_store import StateStore
@@ -66,6 +66,14 @@ class ConflictFeed:
             self._disk.delete(CONFLICTS, held.prefix + KNOWN + mark_of(gone))
             self._disk.delete(CONFLICTS, row_key)
         self._bounds[held.number] = (serial + 1, self._bounds[held.number][1])
+
+    def remove_some(self, held: StoreStates) -> bool:
+        """Remove the first rows of a deleted store. Return whether there were any."""
+        self._bounds.pop(held.number, None)
+        rows = self._disk.scan(CONFLICTS, held.prefix, held.end(), limit=REMOVED_MAX_KEYS)
+        for row_key, _ in rows:
+            self._disk.delete(CONFLICTS, row_key)
+        return bool(rows)
 
     def after(self, held: StoreStates, position: bytes, limit: int) -> list[tuple[bytes, Conflict]]:
         """Return up to `limit` conflicts after `position`. Pass `b""` to start at the oldest."""

@@ -316,7 +316,7 @@ class Writer:
     def _store(self, store: str) -> StoreStates:
         held = self.key_states.stores.get(store)
         if held is None:
-            raise UsageError(f"store {store!r} was never defined on this host")
+            raise UsageError(f"store {store!r} was deleted, or was never defined on this host")
         return held
 
     def _earlier(self, store: str, key: str, kind: int | str) -> batches.Update | None:

@@ -8,6 +8,7 @@ walks through a write.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
 from typing import Any
 
 from quorate.consistency.merkle.ports import AbsorbResult, BucketRows, Place
@@ -18,7 +19,7 @@ from quorate.consistency.replica.definitions import (
     Conflict,
     StoreDef,
 )
-from quorate.consistency.replica.key_states import STATE_TABLES
+from quorate.consistency.replica.key_states import META, REMOVED_MAX_KEYS, STATE_TABLES
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.outgoing import HURRY_S, message
 from quorate.consistency.replica.recipients import Routes
@@ -71,7 +72,26 @@ class StoreReplica(ReplicaComponents):
 
     def stores(self) -> Mapping[str, int]:
         """Return every store known here with its replica count, or with `REPLICAS_UNKNOWN`."""
-        return {name: held.replicas for name, held in self.key_states.stores.items()}
+        stores = self.key_states.stores.items()
+        return {name: held.replicas for name, held in stores if name not in self.deleted}
+
+    def retire(self, store: str) -> None:
+        """Hide a deleted store from exchanges and moves."""
+        self.deleted.add(store)
+        self._check_ring()
+
+    def purge(self, store: str) -> None:
+        """Remove some rows of a deleted store. Without rows, remove it from `key_states`."""
+        held, disk = self.key_states.stores[store], self.key_states.disk
+        keys = list(islice(held.keys(), REMOVED_MAX_KEYS))
+        for key in keys:
+            held.remove(key)
+        if not keys and not self.feed.remove_some(held):
+            held.save_pages()
+            disk.delete(META, b"store/" + store.encode())
+            del self.key_states.stores[store]
+            self._check_ring()
+        self.flusher.plan()
 
     @property
     def placement(self) -> Placement | None:

@@ -136,7 +136,7 @@ class ShardRelease:
 
     def _owners(self, placement: Placement, stray: Stray) -> tuple[str, ...]:
         store, partition = stray
-        return placement.owners(partition, self._site.data.stores()[store])
+        return placement.owners(partition, self._site.data.stores().get(store, 1))  # or deleted
 
     def _digest(self, stray: Stray) -> int:
         store, partition = stray

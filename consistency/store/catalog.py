@@ -1,16 +1,22 @@
-"""Store definitions, kept in the Raft group as one write-once record per store.
+"""Store definitions, kept in the Raft group as one record per store.
 
 The first host to open a store defines it by compare-and-set. A different definition later raises
 `ConfigError`. A host that cannot reach the group uses its own definition until the group answers.
 Merge functions are not replicated, so a host without the function keeps siblings.
+
+Deleting a store retires its *storage name* permanently: the record then names a successor, under
+which the store can be created again. Replicas and messages know only storage names, so the data of
+a host that was away cannot enter the new store. The first storage name is the store's own name.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, cast
 
-from quorate.consistency.replica.definitions import RESOLVERS, StoreDef
+from quorate.consistency.replica.conflict_feed import fingerprint
+from quorate.consistency.replica.definitions import RESOLVERS, STORE_NAME_BYTES_MAX, StoreDef
 from quorate.core.errors import ConfigError, Refused
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
@@ -31,6 +37,43 @@ class Catalog:
         self._define = define
         self.agreed: dict[str, StoreDef] = {}
         """The group's definitions by store name, with this host's merge functions."""
+        self.successors: dict[str, str] = {}
+        """The next storage name of each deleted store."""
+        self._names: dict[str, str] = {}
+
+    def storage_name(self, name: str) -> str:
+        """Return the name under which a store's data is kept now."""
+        while name in self.successors:
+            name = self.successors[name]
+        return name
+
+    def public_name(self, storage_name: str) -> str:
+        """Return the name by which programs know a store."""
+        return self._names.get(storage_name, storage_name)
+
+    def refresh_deletions(self) -> list[str]:
+        """Adopt the group's deletions, and return the storage names of the new ones."""
+        deleted: list[str] = []
+        for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
+            name, record = row.key.removeprefix(KEY_PREFIX), record_of(row).value
+            if name not in self.successors and isinstance(record, list):
+                public_name, successor = cast("list[str]", record)
+                self.successors[name], self._names[successor] = successor, public_name
+                self.agreed.pop(name, None)
+                deleted.append(name)
+        return deleted
+
+    async def delete(self, name: str, request_id: str, timeout_s: float) -> bool:
+        """Retire a store's storage name, once for each ID. Return whether the store existed."""
+        suffix = fingerprint([name, request_id]).hex()
+        stem = name.encode()[: STORE_NAME_BYTES_MAX - len(suffix) - 1].decode(errors="ignore")
+        current, successor = self.storage_name(name), f"{stem}~{suffix}"
+        if successor in self._names or self.peek(current) is None:
+            return successor in self._names
+        with suppress(Refused):  # a concurrent call has deleted it
+            record = [self.public_name(current), successor]
+            await self._kv.cas(KEY_PREFIX + current, record, version=1, timeout=timeout_s)
+        return True
 
     def peek(self, name: str) -> StoreDef | None:
         """Return the definition in this host's copy of the group's state, if any."""
@@ -44,8 +87,7 @@ class Catalog:
         has been using a different definition.
         """
         fresh: list[StoreDef] = []
-        rows = self._group.machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=10_000)
-        for row in rows:
+        for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
             name = row.key.removeprefix(KEY_PREFIX)
             if name not in self.agreed:
                 definition = _definition(name, record_of(row).value)
@@ -79,9 +121,12 @@ class Catalog:
                 known = wanted
             except Refused:
                 value = await self._kv.get(KEY_PREFIX + wanted.name, timeout=timeout_s)
+                if isinstance(value, list):
+                    return  # deleted; the next refresh moves the handles to its successor
                 known = _definition(wanted.name, value) or wanted
         self.compare(wanted, known)
-        self.take(known._replace(merge=wanted.merge))
+        if wanted.name not in self.successors:
+            self.take(known._replace(merge=wanted.merge))
 
 
 def _definition(name: str, value: Any) -> StoreDef | None:

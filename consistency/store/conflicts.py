@@ -52,6 +52,7 @@ class Conflicts:
         plane = self._core.plane
         while not self._page:
             plane.check()
+            self._core.refuse_deleted()
             self._page = plane.replica.conflicts(self._core.name, self.position, PAGE_CONFLICTS)
             if self._page:
                 break
@@ -60,7 +61,8 @@ class Conflicts:
             if not await plane.conflict_notifier.wait(NEVER):
                 raise Stopped("the host is stopped or stopping")
         self.position, conflict = self._page.pop(0)
-        return shown(self.position, conflict)
+        name = plane.catalog.public_name(conflict.store)
+        return shown(self.position, conflict._replace(store=name))
 
 
 def shown(position: bytes, conflict: Conflict) -> ConflictEntry:

@@ -391,6 +391,14 @@ class StoreContext(ReplicaHooks):
 
     # --- other notifications ----------------------------------------------------------------------
 
+    def on_deleted(self, store: str) -> None:
+        """Stop replicating a deleted store, and pass its listeners to its successor."""
+        self.replica.retire(store)
+        if store in self._listeners:
+            self._listeners[self.catalog.storage_name(store)] = self._listeners.pop(store)
+        self.notification.notify()
+        self.conflict_notifier.notify()
+
     def on_strong_applied(self) -> None:
         """Wake waiting calls after this host has applied more of the group's log."""
         self.strong.on_applied()

@@ -18,7 +18,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core.errors import NoQuorum, Partitioned, StaleReplica, UsageError, WrongType
+from quorate.core.errors import NoQuorum, NotFound, Partitioned, StaleReplica, UsageError, WrongType
 from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
@@ -70,7 +70,7 @@ class Keyspace:
     def __init__(self, plane: StoreContext, definition: StoreDef) -> None:
         self.plane = plane
         self.name = definition.name
-        self.called = f"store {self.name!r}, key"
+        self.called = f"store {plane.catalog.public_name(self.name)!r}, key"
         self.definition = definition
         self.merger: Merger | None = None
         self.whole = False
@@ -85,6 +85,15 @@ class Keyspace:
         elif self.merger is None or self.merger.merge is not merge:
             self.merger = Merger(merge)
         self.place()
+
+    @property
+    def is_deleted(self) -> bool:
+        return self.name in self.plane.catalog.successors
+
+    def refuse_deleted(self) -> None:
+        """Raise `NotFound` for a log or a feed whose positions belong to a deleted store."""
+        if self.is_deleted:
+            raise NotFound(f"store {self.name!r} was deleted: open its log or feed again")
 
     def place(self) -> None:
         """Recompute `whole` after the ring has changed."""

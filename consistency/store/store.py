@@ -89,15 +89,16 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
     _quorate_hidden = "read_crdt"
 
-    def __init__(self, parts: StoreComponents, defaults: Defaults) -> None:
-        self._parts = parts
+    def __init__(self, open_parts: Callable[[], StoreComponents], defaults: Defaults) -> None:
+        self._open_parts = open_parts
+        self._parts = parts = open_parts()
         self._core = core = parts.core
         self._plane = plane = core.plane
         self._writes = parts.writes
         self._reads = parts.reads
         self._defaults = defaults
-        self.name = core.name
-        self._what = f"store {core.name!r}, key"
+        self.name = plane.catalog.public_name(core.name)
+        self._what = core.called
         self._level: UpdateLevel = defaults.consistency
         self._usual = defaults.on_partition == "continue" and defaults.durable
         """Whether the defaults allow direct updates."""
@@ -136,7 +137,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             level = options.get("consistency") or self._level
             if started := self._direct.put(key, data, level, options.get("timeout")):
                 return await started
-        return await self._writes.put(key, data, self._wanted(key, await self._ready(options)))
+        wanted = self._wanted(key, await self._ready(options))
+        return await self._writes.put(key, data, wanted)
 
     @resends_refusals
     async def update(
@@ -364,8 +366,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             and self._core.whole
         ):
             check_key(key)
-            if not self._plane.strong.has_any(self.name):
-                state = self._replica.read(self.name, key)
+            if not self._plane.strong.has_any(self._core.name):
+                state = self._replica.read(self._core.name, key)
                 if state is None and not self._replica.unread.rows:
                     return default
                 if isinstance(state, RegisterState) and len(state.entries) == 1:
@@ -481,7 +483,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Returns:
             An async iterator of `ConflictEntry` values.
         """
-        return Conflicts(self._core, after, follow=follow)
+        return Conflicts(self._current().core, after, follow=follow)
 
     def versions_seen(self, key: str) -> dict[int, int]:
         """Return the version vector of a key on this host.
@@ -492,7 +494,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Returns:
             For each writer, the highest sequence number that this host has seen for the key.
         """
-        return self._core.versions_seen(key)
+        return self._current().core.versions_seen(key)
 
     def on_change(self, listener: Listener) -> Callable[[], None]:
         """Subscribe to changes in this host's replica. Strong writes are not reported.
@@ -504,14 +506,14 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Returns:
             A function that cancels the subscription.
         """
-        return self._plane.listen(self.name, "", listener)
+        return self._plane.listen(self._storage_name, "", lambda _, key: listener(self.name, key))
 
     # --- layers and logs --------------------------------------------------------------------------
 
     @property
     def local(self) -> LocalLayer:
         """An in-memory map on this host. It is not replicated and is lost when the host stops."""
-        return self._parts.local
+        return self._current().local
 
     @property
     def shared(self) -> Layer[V]:
@@ -536,13 +538,23 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Returns:
             The event log.
         """
-        storage = self._parts.log_storage(self, self._core, self._plain)
+        storage = self._current().log_storage(self, self._core, self._plain)
         level = consistency or self._level
         return self._parts.logs.open(
             name, storage, consistency=level, snapshot_every=snapshot_every
         )
 
     # --- internals --------------------------------------------------------------------------------
+
+    def _current(self) -> StoreComponents:
+        """Return the components. If the store was deleted, open it again as `host.store` would."""
+        if self._core.is_deleted:
+            Store.__init__(self, self._open_parts, self._defaults)
+        return self._parts
+
+    @property
+    def _storage_name(self) -> str:
+        return self._current().core.name
 
     def _shown(self, key: str, value: bytes | None, default: Any) -> Any:
         return default if value is None else codec.read_value(value, self._what, key)
@@ -555,7 +567,11 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         if self._parts.agreed and not pending:
             return options
         until = self._plane.until(options.get("timeout"))
-        await self._parts.ready(until)
+        while True:
+            parts = self._current()
+            await parts.ready(until)
+            if not parts.core.is_deleted:
+                break
         if pending:
             await check_session(self._plane, session, until)
         return {**options, "timeout": self._plane.left(until)}

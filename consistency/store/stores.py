@@ -6,6 +6,7 @@ Each store has one `StoreComponents` object per host. The Raft group decides its
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from typing import Any
 
@@ -23,6 +24,7 @@ from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.merge_functions import check_merge, semantic_merge
 from quorate.consistency.store.options import Defaults
+from quorate.consistency.store.purge import purge_deleted
 from quorate.consistency.store.reads import Reads
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.consistency.store.rpc import StoreRpc, past_of, wanted_of
@@ -38,6 +40,9 @@ ASK_S = 5.0
 PROVISIONAL_AFTER_S = 1.0
 """Seconds that a call first waits for the group to confirm a store's definition or the ring."""
 DEFINITION_WAIT_S = 1.0
+DELETED = "host %r discards its data of the deleted store %r, even the latest updates"
+
+log = logging.getLogger("quorate.stores")
 
 
 class HostStores:
@@ -70,7 +75,6 @@ class HostStores:
     ) -> Store:
         """See `Host.store`. Raises `ConfigError`, `UsageError`."""
         what = f"store {name!r:.60}"
-        definition = self._definition_of(name, replicas, resolver, merge, merge_samples)
         levels.check_count("siblings_max", siblings_max, SIBLINGS_LIMIT_VALUES, what)
         policy = levels.check_on_partition(on_partition, what)
         level = (
@@ -79,16 +83,20 @@ class HostStores:
             else levels.check_update_level(consistency, crdt=False, what=what)
         )
         levels.check_flag("durable", durable, what)
-        parts = self._parts_of(definition, defined=replicas is not None or resolver is not None)
+
+        def open_parts() -> StoreComponents:
+            definition = self._definition_of(name, replicas, resolver, merge, merge_samples)
+            return self._parts_of(definition, defined=replicas is not None or resolver is not None)
+
         defaults = Defaults(level, policy, durable, siblings_max)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
-        store: Store = Store(parts, defaults)
+        store: Store = Store(open_parts, defaults)
         return store if type is None else TypedStore(store, type)
 
     def _definition_of(
         self, name: str, replicas: Any, resolver: Any, merge: Any, samples: list[Any] | None
     ) -> StoreDef:
-        check_store_name(name)
-        what = f"store {name!r}"
+        what = f"store {check_store_name(name)!r}"
+        name = self.plane.catalog.storage_name(name)
         known = self.plane.catalog.agreed.get(name) or self.plane.catalog.peek(name)
         if replicas is None:
             replicas = 3 if known is None else known.replicas
@@ -187,7 +195,7 @@ class HostStores:
         plane, name = self.plane, parts.core.name
 
         def settled() -> bool:
-            return parts.agreed or name in self._refused
+            return parts.agreed or name in self._refused or parts.core.is_deleted
 
         if not settled() and not plane.context.cut_off():
             now = plane.clock.monotonic()
@@ -199,7 +207,7 @@ class HostStores:
         plane.check()
         if name in self._refused:
             raise self._refused[name]
-        if name not in plane.catalog.agreed:
+        if name not in plane.catalog.agreed and not parts.core.is_deleted:
             plane.replica.define(parts.core.definition, agreed=False)
 
     async def _of_the_system(self, name: str, replicas: int, until: float) -> Keyspace:
@@ -213,6 +221,7 @@ class HostStores:
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
         """Return `StoreRpc.versions` for a store given by name, or None for an unknown store."""
+        name = self.plane.catalog.storage_name(name)
         parts = self._parts.get(name)
         if parts is None and self.plane.catalog.peek(name) is None:
             return None
@@ -228,6 +237,14 @@ class HostStores:
 
     def refresh_definitions(self) -> None:
         """Pick up store definitions after the group's state has changed."""
+        if deleted := self.plane.catalog.refresh_deletions():
+            for name in deleted:
+                self._refused.pop(name, None)
+                if parts := self._parts.pop(name, None):
+                    parts.agreed = False
+                    log.warning(DELETED, self.plane.host_id, self.plane.catalog.public_name(name))
+                self.plane.on_deleted(name)
+            self.plane.spawn(purge_deleted(self.plane), "purge deleted stores")
         for definition in self.plane.catalog.refresh(self._merge_of):
             if definition.name in self._parts:
                 self._made(definition)

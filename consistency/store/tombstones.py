@@ -16,9 +16,10 @@ from typing import Final
 
 from quorate.consistency.replica.states import KeyState, RegisterState, joined
 from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.purge import purge_deleted, remove_tombstones
 from quorate.consistency.store.session_repair import heads_of
 from quorate.core.errors import QuorateError
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.limits import TOMBSTONES_MAX
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.timestamped_records import read_stamped
@@ -42,6 +43,7 @@ class TombstoneCollector:
         while True:
             revision = group.machine.revision
             await asyncio.sleep(PASS_S)
+            await purge_deleted(self._plane)
             if group.machine.command_version >= commands.TOMBSTONES_VERSION:
                 await self._pass(revision)
 
@@ -52,7 +54,7 @@ class TombstoneCollector:
             ns = STORE_PREFIX + store
             with group.error_log.attempt(f"moving the tombstones of {store!r}", every_s=PASS_S):
                 while group.leads and not group.machine.tombstones.is_migrated(ns):
-                    await self._propose(store, [])  # moves those of earlier command versions
+                    await remove_tombstones(group, store, [])  # moves those of earlier versions
         stores = [store for store in stores if self._page(store, "", limit=1)]
         epoch, is_current = plane.epoch, False
         with suppress(QuorateError):  # the host is stopping, or was removed
@@ -88,7 +90,7 @@ class TombstoneCollector:
                 else:
                     self._delete_if_hidden(store, row, state)
             if unneeded:
-                await self._propose(store, unneeded)
+                await remove_tombstones(plane.group, store, unneeded)
             after = page[-1].key
             await asyncio.sleep(0)
 
@@ -111,9 +113,3 @@ class TombstoneCollector:
             self._plane.replica.writer.put(
                 store, tombstone.key, None, None, 0, stamp=state.stamp + 1
             )
-
-    async def _propose(self, store: str, versions: list[tuple[str, int]]) -> None:
-        command = commands.collect_tombstones(STORE_PREFIX + store, versions)
-        size_bytes = sum(len(key) + 16 for key, _ in versions) + 64
-        _, _, result = await self._plane.group.propose(command, size_bytes, TIMEOUT_S)
-        results.raise_for(result, f"collecting the tombstones of store {store!r}")

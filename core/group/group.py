@@ -95,6 +95,8 @@ class Group:
         """How many lease renewals have had no answer within `HEDGE_AFTER_S`."""
         self.stalled = ""
         """Why this host cannot keep up with the log, or "" if it can."""
+        self.is_paused = False
+        """Whether background work waits until an operator resumes this restored cluster."""
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()

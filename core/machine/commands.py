@@ -42,6 +42,7 @@ FINISH_JOB_VERSION: Final = 9
 SHARED_BATCH_VERSION: Final = 10
 FINISH_TOKEN_VERSION: Final = 10
 COMPRESSED_ITEMS_VERSION: Final = 10
+STORE_DELETION_VERSION: Final = 10
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

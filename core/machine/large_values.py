@@ -87,6 +87,14 @@ def _chunk_key(upload: bytes, position: int) -> bytes:
     return _CHUNK + upload + position.to_bytes(2)
 
 
+def if_held(get: Callable[[str, bytes], bytes | None], key: bytes, row: bytes) -> bytes | None:
+    """Return a row of this table for a backup, where an upload without holders has no chunks."""
+    head = key[:1] != _DUE and get(LARGE, _HEAD + key[1 : 1 + limits.UPLOAD_ID_BYTES])
+    if not head or (upload := Upload(*_UPLOAD.unpack(head))).holders:
+        return row
+    return _UPLOAD.pack(*upload._replace(received=0)) if key[:1] == _HEAD else None
+
+
 class LargeValues:
     """The uploads. `count` is their number; while it is 0, no row needs to be searched."""
 

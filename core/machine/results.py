@@ -109,6 +109,10 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
         "the reminder is not due at that time, because it has already fired",
     ),
     "reminders_full": (LimitExceeded, "the agent already has the maximum number of reminders"),
+    "result_omitted": (
+        UsageError,
+        "this request ID was handled before a restore, and backups omit its result: read the data",
+    ),
     "request_reused": (
         UsageError,
         "this request id was used for another kind of change: use a new ID for each change",

@@ -159,3 +159,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Host {{ $labels.host }} keeps refusing calls because of overload. Reduce the load, or add capacity."
+      - alert: QuorateBackupOverdue
+        expr: time() - max by (job) (quorate_last_backup_timestamp_seconds) > 25 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has had no complete backup for over a day. Run `quorate backup`, and check its schedule."

@@ -341,6 +341,7 @@ async def send_backup(http: web.Request, call: Call, request: Empty) -> web.Stre
                 try:
                     async for data in backup.frames():
                         await response.write(data)
+                    await backup.record()
                 except QuorateError as error:
                     log.error("a backup was not finished: %s", error)
                 await response.write_eof()

@@ -188,7 +188,7 @@ class AgentComponents:
         """Build timers, reminders, runs, the job outbox, ownership and supervision."""
         this_host = DeliveryHost(
             lease=lambda: self.lease.lease,
-            valid=self.lease.valid,
+            valid=lambda: self.lease.valid() and not context.group.is_paused,
             placed_here=self.lease.covers,
             bring_up=lambda name: self.activations.activation_for(name, 0),
         )

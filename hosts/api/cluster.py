@@ -138,6 +138,23 @@ async def finalize_upgrade(call: Call, request: Empty) -> Finalized:
     return Finalized(await call.host.finalize_upgrade(timeout=call.timeout))
 
 
+@Operation(
+    "cluster.resume",
+    "POST /v1/cluster:resume",
+    python="Host.resume",
+    command=Command("resume", show=lambda *_: "the cluster is running"),
+)
+async def resume(call: Call, request: Empty) -> Empty:
+    """Start the pending work of a cluster that was restored with `--paused`.
+
+    This does nothing if the cluster is not paused.
+    """
+    from quorate.hosts.backup.records import NAMESPACE, PAUSED_KEY
+
+    await call.host.kv.namespace(NAMESPACE, reserved=True).delete(PAUSED_KEY, timeout=call.timeout)
+    return Empty()
+
+
 class Link(Struct):
     connected: bool
     inbound: bool

@@ -86,10 +86,8 @@ def _bytes_of(text: str, what: str) -> bytes:
 
 def _existing(host: Host, name: str) -> handles.Store:
     stores = host.runtime.stores
-    known = stores.is_open and (
-        name in stores.request_handler.plane.catalog.agreed or name in stores.replica.stores()
-    )
-    if not known:
+    catalog = stores.parts.plane.catalog if stores.is_open else None
+    if catalog is None or catalog.storage_name(name) not in stores.replica.stores():
         raise NotFound(
             f"no store {name!r} is known here; create it in a program with host.store({name!r})"
         )
@@ -155,7 +153,7 @@ def _summary(host: Host, name: str) -> Store:
     keys = sum(1 for _ in islice(replica.keys(name), KEYS_COUNTED_MAX + 1))
     conflicts = len(replica.conflicts(name, b"", CONFLICTS_COUNTED_MAX + 1))
     return Store(
-        name,
+        host.runtime.stores.parts.plane.catalog.public_name(name),
         resolver=None if agreed is None else agreed.resolver,
         replicas=(replica.key_states.store(name).definition if agreed is None else agreed).replicas,
         keys=min(keys, KEYS_COUNTED_MAX),
@@ -199,6 +197,29 @@ async def list_stores(call: Call, request: Empty) -> Stores:
         peers=peers,
         problems=list(stores.problems),
     )
+
+
+class StoreDeleted(Struct):
+    deleted: Annotated[bool, "False if the store did not exist"]
+
+
+@Operation(
+    "stores.drop",
+    "POST /v1/stores/{store}/drop",
+    python="Host.delete_store",
+    command=Command(
+        "store drop",
+        "store --request-id",
+        show=lambda body, _: "deleted" if body["deleted"] else "no such store",
+    ),
+)
+async def drop(call: Call, request: OneStore) -> StoreDeleted:
+    """Delete a store with all its data.
+
+    This cannot be undone. A program that uses the name again creates an empty store.
+    """
+    stores = call.host.runtime.stores
+    return StoreDeleted(await stores.delete(request.store, call.valid_request_id, call.timeout))
 
 
 class ListKeys(OneStore):

@@ -19,6 +19,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.backup.info import Recovery
+from quorate.hosts.backup.records import PAUSED_KEY
 
 RING_KEY: Final = "ring"
 ADMIN_NAMESPACE: Final = "quorate.admin"
@@ -32,13 +33,15 @@ def ring_of(machine: Machine) -> Ring | None:
     return None if row is None else Ring.from_plain(record_of(row).value)
 
 
-def begin_new_group(machine: Machine, hosts: tuple[str, ...], session: int) -> None:
+def begin_new_group(machine: Machine, hosts: tuple[str, ...], session: int, paused: bool) -> None:
     """Apply the first entry of a restored group.
 
     The new hosts own all keys, and the old hosts' admin addresses are deleted. The key for session
     tokens is replaced, because the old group continued after the backup.
     """
     edits = [commands.delete_prefix("", ADMIN_NAMESPACE), commands.delete(KEY_NAME, NAMESPACE)]
+    if paused:
+        edits.append(commands.put(PAUSED_KEY, codec.encode_value(True), ns=NAMESPACE))
     ring = ring_of(machine)
     if ring is not None:
         edits.append(_own_all(Ring.of(ring.epoch + 1, hosts)))

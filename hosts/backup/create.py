@@ -19,17 +19,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from quorate.consistency.ring.placement import PARTITIONS
+from quorate.consistency.store.purge import purge_strong
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Timeout, Unavailable, UsageError
+from quorate.core.group.kv import KV
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
-from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX, piece
-from quorate.hosts.backup import handler
+from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX
+from quorate.hosts.backup import erasure, handler, records
 from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.database_copies import Copy
 from quorate.hosts.backup.format import PREAMBLE, FrameWriter
@@ -69,6 +72,7 @@ class BackupJob:
         self._replica_counts: dict[str, int] = {}
         """The replica count of each store when the copies were taken."""
         self._about: dict[str, list[Any]] = {}
+        self._deleted_stores: list[str] = []
         self.members: tuple[str, ...] = ()
         self.missing: tuple[str, ...] = ()
         self.size_bytes = 0
@@ -126,6 +130,9 @@ class BackupJob:
             self._runtime.stores.refresh()
             if self._runtime.stores.is_open:
                 await self._know_homes()
+                self._deleted_stores = list(self._runtime.stores.parts.plane.catalog.successors)
+                for store in self._deleted_stores:
+                    await purge_strong(self._group, store)
             reached = self._reached()
             try:
                 if await self._copied_at_rest(reached):
@@ -182,6 +189,9 @@ class BackupJob:
         )
         self._runtime.stores.refresh()
         self._replica_counts = self._replicas()
+        stores = self._runtime.stores
+        if stores.is_open and stores.replica.deleted != set(self._deleted_stores):
+            return False  # the copies may have a part of a store that was just deleted
         if epoch != self._ring_epoch() or not self._homes.keys() >= {
             *self._replica_counts.values()
         }:
@@ -261,6 +271,15 @@ class BackupJob:
             yield sealer.frame("failed", str(error))
             raise
 
+    async def record(self) -> None:
+        """Store the time of a delivered backup, unless it may lack a member's updates."""
+        if not self.missing:
+            kv = KV(self._group, records.NAMESPACE)
+            try:
+                await kv.put(records.BACKUP_KEY, self._runtime.clock.wall())
+            except QuorateError as error:
+                self._runtime.stores.on_problem(f"the time of a backup was not stored: {error}")
+
     async def _parts(self) -> AsyncIterator[list[Any]]:
         assert self._copy is not None
         runtime, counts = self._runtime, {"records": 0, "keys": 0, "conflicts": 0}
@@ -283,13 +302,19 @@ class BackupJob:
             async for rows in self._table(self._copy, table):
                 counts["records"] += len(rows)
                 yield ["table", table, rows]
-        for store in sorted({name for about in self._about.values() for name in about[0]}):
+        stores = {name for about in self._about.values() for name in about[0]}
+        for store in sorted(stores.difference(self._deleted_stores)):
             replicas = self._replica_counts.get(store, REPLICAS_HOSTS)
             yield ["store", store, {"replicas": replicas}]
-            async for rows in self._states(store, replicas):
+            deleted = set[str]()  # the keys with conflicts, until a value is found
+            async for rows in self._conflicts(store):
+                deleted |= await self._copy.read(partial(erasure.without_strong_value, store, rows))
+            async for page in self._states(store, replicas):
+                rows = await self._copy.read(partial(erasure.visible_states, store, page, deleted))
                 counts["keys"] += len(rows)
                 yield ["states", store, rows]
-            async for rows in self._conflicts(store):
+            async for page in self._conflicts(store):
+                rows = [row for row in page if codec.loads(row)[0] not in deleted]
                 counts["conflicts"] += len(rows)
                 yield ["conflicts", store, rows]
         yield ["end", {**counts, "applied": self._applied(), "actors": self._actors()}]
@@ -297,7 +322,7 @@ class BackupJob:
     async def _table(self, copy: Copy, table: str) -> AsyncIterator[list[Any]]:
         start: bytes | None = b""
         while start is not None:
-            rows, start = await copy.read(lambda engine, at=start: piece(engine, table, at))
+            rows, start = await copy.read(partial(erasure.table_piece, table, start))
             if rows:
                 yield rows
 
@@ -367,8 +392,10 @@ async def back_up(runtime: Runtime, path: str | Path, timeout_s: float | None) -
     try:
         async with asyncio.timeout(timeout_s):
             async with BackupJob(runtime) as made:
-                return await save(path, made.frames())
+                info = await save(path, made.frames())
     except TimeoutError as error:
         if isinstance(error, QuorateError):
             raise
         raise Timeout(f"the backup was not made within {timeout_s:g} s; nothing was kept") from None
+    await made.record()
+    return info

@@ -200,6 +200,7 @@ def restore(
     peers: Mapping[str, str] | None = None,
     progress: Progress | None = None,
     revision_above: int = 0,
+    paused: bool = False,
 ) -> BackupInfo:
     """Create the data folders of a new cluster from a backup. Blocks while it works.
 
@@ -212,6 +213,8 @@ def restore(
         progress: Called with the bytes read so far and the size of the file.
         revision_above: Make all new revisions and fencing tokens greater than this number. It is
             needed only if this machine's clock, or that of an earlier restore, was wrong.
+        paused: Start no steps, jobs, schedules, reminders or handlers until `Host.resume` is
+            called. Use it for every copy of a production cluster.
 
     Returns:
         A summary of the backup.
@@ -233,7 +236,7 @@ def restore(
     disks = Disks()
     work = RestoreJob(file, hosts, disks, revision_above)
     try:
-        work.run()
+        work.run(paused=paused)
     except BaseException as error:
         work.close()
         for host in hosts:
@@ -272,7 +275,7 @@ class RestoreJob:
         self._unsaved_bytes = 0
         self._stores: NewStores | None = None
 
-    def run(self) -> None:
+    def run(self, *, paused: bool = False) -> None:
         for host in self._hosts:
             self._disks.begin(host.folder)
         first = self._hosts[0].folder / "state" / FIRST_GENERATION
@@ -291,7 +294,7 @@ class RestoreJob:
         if group is None:
             group = self._engine(first, TABLES, STATE_FORMAT, {})
         group.commit_blocking()
-        machine = self._go_on(group)
+        machine = self._go_on(group, paused)
         if self._stores is not None:
             ending = self._file.ending
             self._stores.finish(
@@ -326,7 +329,7 @@ class RestoreJob:
             self._unsaved_bytes = 0
             engine.commit_blocking()
 
-    def _go_on(self, engine: Engine) -> Machine:
+    def _go_on(self, engine: Engine, paused: bool) -> Machine:
         """Raise the revision and apply the new group's first entry."""
         store = StateStore(engine, NO_LOOP, tables=TABLES)
         machine = Machine(store)
@@ -334,7 +337,7 @@ class RestoreJob:
         known, made_at_s = machine.revision, self._file.facts["made_at"]
         first = revisions.first_revision(known, made_at_s, self._disks.wall(), self._revision_above)
         machine.skip_revisions(known, first)
-        bootstrap_entry.begin_new_group(machine, hosts, self._disks.fresh_session())
+        bootstrap_entry.begin_new_group(machine, hosts, self._disks.fresh_session(), paused)
         store.flush_blocking()
         return machine
 

@@ -89,6 +89,7 @@ def restore(args: argparse.Namespace) -> int:
             check=args.check,
             peers=peers,
             progress=meter,
+            paused=args.paused,
             revision_above=args.revision_above,
         )
     finally:

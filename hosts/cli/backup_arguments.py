@@ -28,6 +28,9 @@ def add(commands: Any, common: Any) -> None:
     restore.add_argument(
         "--check", action="store_true", help="verify the whole file without writing anything"
     )
+    restore.add_argument(
+        "--paused", action="store_true", help="start no pending work until `quorate resume`"
+    )
 
     about = "make a stopped host a cluster of one after the majority is permanently lost"
     recover = commands.add_parser("recover", help=about, description=about, parents=[common])

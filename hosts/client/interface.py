@@ -273,6 +273,42 @@ class Client(ABC):
                 call on the handle.
         """
 
+    async def delete_store(
+        self, name: str, *, timeout: float | None = None, request_id: str | None = None
+    ) -> bool:
+        """Delete a store with its keys, event logs and conflicts. This cannot be undone.
+
+        The next use of the name, also through an open handle, creates an empty store. A host that
+        is unreachable discards its copy when it returns, with the updates that it made meanwhile.
+
+        Args:
+            name: The name of the store.
+            timeout: Seconds to wait for the cluster. Defaults to the timeout of the host or client.
+            request_id: Makes the call idempotent, so that a repeat spares a newer store.
+
+        Returns:
+            Whether the store existed.
+
+        Raises:
+            UsageError: The store is one of quorate's own.
+            Unavailable: No majority answered in time, or an upgrade is not finalized.
+        """
+        reply = await self.request(
+            "stores.drop", store=name, timeout=timeout, request_id=request_id
+        )
+        return reply["deleted"]
+
+    async def resume(self, *, timeout: float | None = None) -> None:
+        """Start the pending work of a cluster that was restored with `paused=True`. Idempotent.
+
+        Args:
+            timeout: Seconds to wait for the cluster. Defaults to the timeout of the host or client.
+
+        Raises:
+            Unavailable: No majority answered in time.
+        """
+        await self.request("cluster.resume", timeout=timeout)
+
     def topic(
         self,
         name: str,

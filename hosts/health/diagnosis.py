@@ -230,6 +230,7 @@ KINDS: Final = (
     "request_ids",
     "agents_unplaced",
     "agents_failed",
+    "paused",
     "runs_suspended",
     "queue_unserved",
 )
@@ -277,7 +278,12 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems += _of_request_ids(found)
         problems += _of_agents(found)
         problems += _of_stalled_work(found.stalled or {})
-        problems += _of_queues(found.unserved)
+        if found.own.get("paused"):
+            what = "the cluster was restored with --paused, and starts no pending work"
+            remedy = "Unless this is a copy of production, run `quorate resume`."
+            problems.append(DetectedProblem("paused", [], what, remedy))
+        else:
+            problems += _of_queues(found.unserved)
     problems.sort(key=lambda one: KINDS.index(one.kind))
     as_json = [one.to_json() for one in problems]
     hosts: list[dict[str, Any]] = []

@@ -7,6 +7,7 @@ from typing import Any
 from quorate.core.histogram import Histogram
 from quorate.core.raft.members import Member
 from quorate.core.version import COMMAND_VERSION, VERSION
+from quorate.hosts.backup.records import last_backup_s
 from quorate.hosts.health.history import waiting_lines
 from quorate.hosts.runtime.runtime import Runtime
 
@@ -109,6 +110,7 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
             "lines": {name: line.statistics() for name, line in lines.items()},
             "breaker_refused_total": runtime.agents.parts.calls.breakers.refused,
         },
+        "last_backup_timestamp_s": last_backup_s(runtime.group.machine),
         "leaders_total": runtime.reporter.leaders_total,
         "latency": {name: one.statistics() for name, one in latencies_of(runtime).items()},
     }

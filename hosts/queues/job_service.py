@@ -150,7 +150,7 @@ class Jobs:
         self._waits.on_everything_changed()
 
     def on_stalled(self) -> None:
-        """Let the workers wait while the host is stalled, and continue when it has recovered."""
+        """Let the workers wait during a stall or a pause, and continue after it."""
         self._waits.on_everything_changed()
 
     def stop(self, failure: QuorateError | None) -> None:
@@ -271,7 +271,7 @@ class Jobs:
             self._waits.on_present(take.waiter)
         # A stalled host would learn of new jobs too late, but must recover those it has taken.
         is_new = take and (reports or take.waiter) and take.mode != job_commands.REPEATED
-        if self._group.stalled and take and is_new:
+        if take and (self._group.is_paused or (self._group.stalled and is_new)):
             take = take._replace(count=0)
 
         async def write(writes: Writes, left_s: float) -> Sequence[str]:
@@ -289,8 +289,9 @@ class Jobs:
             return []
         jobs, missed, now_ms = list[View](), list[Report](), self._group.time.now_ms()
         for row, job in self._taken(queue, ids, take.taker):
-            if 0 < row.expires_ms <= now_ms and not row.stage and not row.failures:
-                missed.append((job["id"], row.token, "release", None))  # it expired meanwhile
+            has_expired = 0 < row.expires_ms <= now_ms and not row.stage and not row.failures
+            if has_expired or self._group.is_paused:  # a joining host learns of a pause late
+                missed.append((job["id"], row.token, "release", None))
             else:
                 jobs.append(job)
         if missed:

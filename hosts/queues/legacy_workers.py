@@ -57,7 +57,7 @@ class LegacyWorkers:
                 is_blocked = True
             if not is_blocked:
                 return None
-            if named is None or group.stalled:
+            if named is None or group.stalled or group.is_paused:
                 await self._waits.change_of(queue)
             elif job := await self._workers.take_now(queue, named):
                 return job

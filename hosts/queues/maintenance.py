@@ -51,7 +51,7 @@ class Maintenance(LeaderTask):
     def _round(self) -> Coroutine[Any, Any, None] | None:
         writes = self._jobs.writes
         expired = self._takes.run_out(writes)
-        if not expired and not writes.is_due():
+        if self._group.is_paused or not (expired or writes.is_due()):
             return None
         return self._attempt("the maintenance of the queues", self._make(writes, expired))
 

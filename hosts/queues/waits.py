@@ -110,7 +110,7 @@ class Waits:
     def _check(self, turn: _Turn) -> None:
         if turn.future.done():
             return
-        if self._group.stalled:  # it would take jobs, and learn of them too late
+        if self._group.is_paused or self._group.stalled:  # a stalled host learns of jobs too late
             turn.stop_timer()
             self._on_absent(*turn.asked)
             return

@@ -42,6 +42,7 @@ from quorate.core.wire.relay import RELAY, Relay
 from quorate.hosts.agents.engine import MESSAGES as AGENT_MESSAGES
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.backup.handler import BackupHandler
+from quorate.hosts.backup.records import is_paused
 from quorate.hosts.datadir import diverged
 from quorate.hosts.datadir.compaction import Compactor
 from quorate.hosts.datadir.folder import RESTORED, DataFolder
@@ -146,6 +147,7 @@ class Runtime(Hooks):
         self.stalemate = CopiedFolderCheck(self.bootstrap, self.host_log, later)
         self.book = PeerBook(host_id, self.mesh, settings, loop.call_later)
         self.group = self._make_group()
+        self.group.is_paused = is_paused(self.group.machine)
         versions = self.group.versions
         versions.peers, versions.about = self._arrived_peers, self.mesh.about
         if settings.command_version_max is not None:
@@ -354,6 +356,8 @@ class Runtime(Hooks):
             self._log_version = machine.log_version
             self.reporter.on_switched(machine.log_version)
             self.group.versions.switched.notify()
+        if self.group.is_paused:  # only a restore begins a pause
+            self._check_pause()
         effects = machine.effects
         if changes := effects.lease_changes:
             self.keeper.on_applied(changes)
@@ -369,6 +373,13 @@ class Runtime(Hooks):
                 self.queues.writes.on_failed(*job)
         self.digests.on_applied(index)
         self.stores.on_applied()
+
+    def _check_pause(self) -> None:
+        was_paused, self.group.is_paused = self.group.is_paused, is_paused(self.group.machine)
+        if was_paused and not self.group.is_paused:
+            self.queues.on_stalled()
+            self.topics.wake_groups()
+            self.agents.parts.timers.on_woke()
 
     def has_waiters(self) -> bool:
         if self.group.subscriptions.waiting or self.queues.has_waiters or self.topics.logs.open:
@@ -405,6 +416,7 @@ class Runtime(Hooks):
         self.folder.guard_state()
         self.digests.on_snapshot_installed()
         self.group.on_snapshot_installed()
+        self._check_pause()
         self.leases.on_snapshot_installed(self.group.machine)
         self.stores.on_applied()
         self.agents.on_snapshot_installed()

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, joined
 from quorate.consistency.ring.placement import PARTITIONS
+from quorate.consistency.store import request_ids, rpc
+from quorate.core.errors import QuorateError
 from quorate.hosts.runtime.runtime import Runtime
 
 POLL_S: Final = 0.02
@@ -57,14 +60,33 @@ async def find_shortage(
         if not uncovered and heads is not None:
             return None
         can_move = is_moving and runtime.group.quorum_reachable
-        can_improve = not uncovered or any(lags.values()) or can_move
+        may_answer = heads is None and runtime.mesh.is_up(host)
+        can_improve = not uncovered or may_answer or any(lags.values()) or can_move
         progress = (ring, lags, runtime.stores.exchange.states_served)
         last_progress, idle_polls = progress, (idle_polls + 1 if progress == last_progress else 0)
         # Polls are counted, so that a stall of this host's event loop is not blamed on the others.
         is_over = idle_polls * POLL_S >= IDLE_MAX_S or now() - began >= timeout_s
         if is_over or runtime.is_killed or not up or not can_improve:
-            return _diagnose(runtime, host, uncovered, up, is_moving)
+            break
         await asyncio.sleep(POLL_S)
+    # A host that lags may lack the deletes that have emptied a store.
+    if up and heads is not None and not any(lags.values()) and not runtime.is_killed:
+        until = min(began + timeout_s, now() + IDLE_MAX_S)
+        uncovered = [name for name in uncovered if await _has_keys(runtime, host, name, until)]
+        if not uncovered:
+            return None
+    return _diagnose(runtime, host, uncovered, up, is_moving)
+
+
+async def _has_keys(runtime: Runtime, host: str, store: str, until: float) -> bool:
+    """Return whether `host` may have keys of a store. Request IDs matter only beside their keys."""
+    if store.startswith(request_ids.STORE):
+        return False
+    stores = runtime.stores.request_handler
+    with suppress(QuorateError):
+        left_s = stores.plane.left(until)
+        return bool(await stores.forward.ask(host, rpc.KEYS, [store, "", "", 1], left_s))
+    return True
 
 
 def _diagnose(
@@ -74,6 +96,7 @@ def _diagnose(
     if not stores:
         what = f"host {host} does not answer, and may have store updates that no other host has"
         return CopyShortage("unknown", what, "If it still runs, repair its connections first.")
+    stores = [repr(runtime.stores.parts.plane.catalog.public_name(name)) for name in stores]
     more = " and others" if stores[STORES_SHOWN:] else ""
     names = f"{'stores' if stores[1:] else 'store'} {', '.join(stores[:STORES_SHOWN])}{more}"
     down = ", ".join(sorted(runtime.configuration.ids - up - {host}))
@@ -116,4 +139,4 @@ def _stores_without_owner(runtime: Runtime, hosts: set[str]) -> list[str]:
         if placement is None
         or any(hosts.isdisjoint(placement.former(part, replicas)) for part in range(PARTITIONS))
     }
-    return sorted(repr(name) for name, replicas in stores.items() if replicas in uncovered)
+    return sorted(name for name, replicas in stores.items() if replicas in uncovered)

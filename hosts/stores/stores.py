@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, Protocol
 
 from quorate.consistency.merkle.exchange import Exchange, Report
+from quorate.consistency.replica.definitions import check_store_name
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.rebalancer import Rebalancer
@@ -20,10 +22,12 @@ from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.context import StoreDependencies, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
+from quorate.consistency.store.system_stores import refuse_internal_store
 from quorate.consistency.store.tombstones import TombstoneCollector
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
     LimitExceeded,
+    NotCommitted,
     QuorateError,
     StorageFull,
     Timeout,
@@ -32,6 +36,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group import txn
 from quorate.core.group.kv import KV, record_of
+from quorate.core.machine.commands import STORE_DELETION_VERSION
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.wire.frames import ProtocolError
@@ -46,6 +51,7 @@ from quorate.hosts.stores.components import (
 )
 
 RING_KEY = "ring"
+REFRESH = "stores.refresh"
 BEAT_S = 1.0
 CHECK_S = 0.05
 PROBLEMS_KEPT = 64
@@ -79,6 +85,7 @@ class Stores(StoreNotifier):
         self.problems: list[str] = []
         """The most recent problems for the operator, oldest first."""
         self.tell_problem: Callable[[str], None] = lambda text: None
+        host.group.requests.handle(REFRESH, self._on_refresh)
 
     # --- opening ----------------------------------------------------------------------------------
 
@@ -133,6 +140,43 @@ class Stores(StoreNotifier):
         self._check_timer.cancel()
         self._catalog_changed = True
         self._check_now()
+
+    def exists(self, name: str) -> bool:
+        """Return whether this host's copy of the group's state defines a store."""
+        if self._open is None:
+            self.start()
+        catalog = self._open and self._open.plane.catalog
+        return catalog is not None and catalog.peek(catalog.storage_name(name)) is not None
+
+    async def delete(self, name: str, request_id: str | None, timeout_s: float) -> bool:
+        """See `Client.delete_store`."""
+        refuse_internal_store(check_store_name(name))
+        group = self._host.group
+        until = group.clock.monotonic() + timeout_s
+        await group.read_point("linearizable", timeout_s)
+        if remedy := group.versions.why_not(STORE_DELETION_VERSION):
+            raise NotCommitted(f"store {name!r} cannot be deleted during an upgrade: {remedy}")
+        plane = self.parts.plane
+        self.refresh()
+        request_id = request_id or str(group.new_id())
+        existed = await plane.catalog.delete(name, request_id, plane.left(until))
+        self.refresh()
+        index = group.applied_index
+
+        async def inform(peer: str) -> None:
+            # Until a host knows of the deletion, it writes to the deleted store.
+            with suppress(QuorateError, TimeoutError):
+                async with asyncio.timeout(plane.left(until) / 2):
+                    while await group.requests.ask(peer, REFRESH, [], timeout_s) < index:  # noqa: ASYNC110
+                        await asyncio.sleep(CHECK_S)
+
+        await asyncio.gather(*map(inform, plane.replica.others()))
+        return existed
+
+    def _on_refresh(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
+        if self._open is not None:
+            self.refresh()
+        reply(self._host.group.applied_index)
 
     def _opened(self) -> StoreParts:
         found = self._open

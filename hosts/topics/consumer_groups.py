@@ -206,7 +206,8 @@ class GroupConsumer(Consumers):
 
     @property
     def _is_taking(self) -> bool:
-        return not self.is_leaving and not self.background.group.stalled
+        group = self.background.group
+        return not (self.is_leaving or group.stalled or group.is_paused)
 
     def _has_room(self, plan: Round) -> bool:
         is_open = self._is_taking and not (plan.is_closed or plan.is_full)

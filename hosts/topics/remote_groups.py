@@ -141,7 +141,8 @@ class DelegatedConsumer(GroupConsumer):
 
     @property
     def _is_taking(self) -> bool:
-        return True  # a stall of this host does not end the other process's lease
+        # A stall of this host does not end the other process's lease.
+        return not self.background.group.is_paused
 
     @property
     def _uses_line(self) -> bool:

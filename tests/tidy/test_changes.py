@@ -54,6 +54,8 @@ OTHERWISE = {
     "Leadership.resign": "goes on in the background until the group answers",
     "Host.ok_to_stop": "changes nothing",
     "Host.finalize_upgrade": "is idempotent by itself",
+    "Host.resume": "is idempotent by itself",
+    "Host.delete_store": "is an administrative operation, with a request ID",
     "Leases.session": "there is one",
     "Leases.keep": "renews",
     "Leases.revoke_session": "goes on when the host stops",

@@ -9,6 +9,7 @@ from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine, MemoryWriter
+from quorate.chaos.virtual.stores.deletion import SCRATCH
 from quorate.chaos.virtual.stores.history import Edit, Vector
 from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.stores.settings import MESSAGE_BYTES_MAX
@@ -109,7 +110,8 @@ class WitnessedReplica(StoreReplica):
         seen = self.observer.seen(self, store, key)
         update = super().put(store, key, value, **options)
         plain = None if value is None else codec.decode_value(value)
-        self._made(update, plain, seen, is_delete=value is None)
+        if not store.startswith(SCRATCH):
+            self._made(update, plain, seen, is_delete=value is None)
         return update
 
     def operate(

@@ -13,6 +13,7 @@ from quorate.chaos.virtual.nemesis import OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.stores import checker, recovery_checks
 from quorate.chaos.virtual.stores.clients import DEADLINE_S, Client
+from quorate.chaos.virtual.stores.deletion import StoreDeletions
 from quorate.chaos.virtual.stores.final_writes import Audit
 from quorate.chaos.virtual.stores.history import Call, Calls, Dot
 from quorate.chaos.virtual.stores.host_calls import HostCalls
@@ -58,6 +59,7 @@ class StoresSubject(Subject):
         ]
         self._copied: dict[str, set[Dot]] = {}
         """By host: the acknowledged updates that every copy of its folder has."""
+        self._deletions = StoreDeletions(world, options.seed)
         self._healing = self._heal()
 
     def settings(self) -> dict[str, Any]:
@@ -81,6 +83,7 @@ class StoresSubject(Subject):
             self.watch.on_wiped(place, self._copied[machine.id])
 
     def begin(self) -> None:
+        self._deletions.tick()
         for client in self.clients:
             client.start()
 
@@ -98,6 +101,7 @@ class StoresSubject(Subject):
                     )
 
     def calm(self) -> None:
+        self._deletions.is_active = False
         for client in self.clients:
             client.stopped = True
 

@@ -10,7 +10,6 @@ from functools import cache
 from inspect import signature
 from typing import Any, Final, Literal
 
-from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
 from quorate.consistency.store.options import check_names
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
@@ -59,9 +58,10 @@ async def change(
 
 
 async def _exists(call: Call, store: str) -> bool:
-    if call.host.runtime.group.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is None:
+    stores = call.host.runtime.stores
+    if not stores.exists(store):
         await call.host.runtime.group.read_point("linearizable", call.left_s)
-    return call.host.runtime.group.machine.kv_get(KEY_PREFIX + store, NAMESPACE) is not None
+    return stores.exists(store)
 
 
 async def read(call: Call, where: Where, method: Reads, args: list[Any], given: Options) -> Any:

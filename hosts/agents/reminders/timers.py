@@ -115,13 +115,15 @@ class Timers:
         timer.planned = self._context.group.scheduler.call_later(delay_s, lambda: self._fire(timer))
 
     def on_woke(self) -> None:
-        """Reschedule all timers after this process was suspended, because they may be late."""
+        """Reschedule all timers after this process was suspended, or the cluster was paused."""
         for timer in [timer for own in self._of.values() for timer in own]:
             if timer.planned is not None:
                 timer.planned.cancel()
                 self._plan(timer)
 
     def _fire(self, timer: Timer) -> None:
+        if self._context.group.is_paused:
+            return  # it stays planned, for `on_woke`
         timer.planned = None
         if timer.over or self._stopped:
             return

@@ -238,6 +238,8 @@ class Schedules(LeaderTask):
         self._reviewed_offset_ms = None
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
+        if self._group.is_paused:
+            return None
         now = self._now()
         stop = _due_key(now.cluster_ms + 1, "")
         due = self._group.machine.kv_range(stop=stop, ns=DUE, limit=STARTS_AT_ONCE)

@@ -1,0 +1,44 @@
+"""Writes to one store and deletes it again and again, on any host and during any fault."""
+
+from __future__ import annotations
+
+import random
+from contextlib import suppress
+
+from quorate.chaos.virtual.world import World
+from quorate.core.errors import QuorateError
+from quorate.hosts.host import Host
+
+SCRATCH = "scratch"
+
+
+class StoreDeletions:
+    """Checks that a host which knows of a deletion lists no key that was written before it."""
+
+    def __init__(self, world: World, seed: int) -> None:
+        self._world, self._rng = world, random.Random(f"store deletion {seed}")
+        self.is_active = self._rng.random() < 0.3
+        self._written: set[str] = set()
+        self._deleted: set[str] = set()
+
+    def tick(self) -> None:
+        """Start a call on every host, and repeat that while active."""
+        if self.is_active:
+            self._world.queue.call_later(0.5, self.tick)
+            for machine in self._world.running():
+                if machine.host is not None:
+                    machine.spawn(self._call(machine.host))
+
+    async def _call(self, host: Host) -> None:
+        written, deleted, key = set(self._written), set(self._deleted), str(self._rng.random())
+        with suppress(QuorateError):
+            if self._rng.random() < 0.15 and await host.delete_store(SCRATCH):
+                self._deleted |= written
+                self._world.reached("store deleted")
+            store = host.store(SCRATCH, replicas=self._rng.choice((None, None, 3, 5)))
+            await store.put(key, 1, consistency="strong" if key < "0.3" else "eventual")
+            self._written.add(key)
+            await host.runtime.group.read_point("linearizable", None)
+            host.runtime.stores.refresh()
+            if returned := deleted.intersection(await store.keys()):
+                self._world.find(f"{host.id} lists keys of a deleted store: {sorted(returned)}")

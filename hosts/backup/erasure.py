@@ -1,0 +1,85 @@
+"""Keeps deleted values out of a backup. The functions read a copy of the group's state.
+
+A backup has rows and no database pages, so only rows that outlive a value can still hold it.
+"""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from quorate.consistency.replica.import_export import carried_state
+from quorate.consistency.replica.states import RegisterState
+from quorate.core import codec
+from quorate.core.machine.kv import HEADER_BYTES, stored_key
+from quorate.core.machine.large_values import if_held
+from quorate.core.machine.machine import META_KEY
+from quorate.core.machine.request_ids import SCOPE_KEY_BYTES
+from quorate.core.machine.results import failed
+from quorate.core.machine.store import EVENTS, KV, LARGE, META, REQUESTS, SESSIONS, TOMBSTONES
+from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine.write_batch import STORE_PREFIX
+from quorate.core.storage.chunked_scan import piece
+from quorate.core.storage.engine import Engine, Record
+
+
+def table_piece(table: str, start: bytes, engine: Engine) -> tuple[list[Record], bytes | None]:
+    """Return what a backup keeps of a table's chunk, and the next chunk's start or None."""
+    if table in (EVENTS, SESSIONS):  # no session continues in a restored cluster
+        return [], None
+    rows, following = piece(engine, table, start)
+    if table == META:
+        rows = [(key, _meta(engine, row) if key == META_KEY else row) for key, row in rows]
+    elif table == REQUESTS:
+        rows = [(key, _request(key, row)) for key, row in rows]
+    elif table == LARGE:
+        rows = [(key, held) for key, row in rows if (held := if_held(engine.get, key, row))]
+    return rows, following
+
+
+def _meta(engine: Engine, row: bytes) -> bytes:
+    """Describe an empty history, and the sizes of the rewritten requests."""
+    meta = {name: value for name, value in codec.loads(row).items() if "events_" not in name}
+    start: bytes | None = b""
+    while start is not None:
+        requests, start = piece(engine, REQUESTS, start)
+        for key, request in requests:
+            age = min(meta["requests"][0] - int.from_bytes(key[:4]), 2)
+            meta["requests"][1 + age] += len(_request(key, request)) - len(request)
+    return codec.dumps({**meta, "events_oldest": meta["revision"] + 1})
+
+
+def _request(key: bytes, row: bytes) -> bytes:
+    """Replace a result that quotes a value. The ID stays, so the request is not applied again."""
+    if len(key) == 4 + SCOPE_KEY_BYTES or not _has_value((request := codec.loads(row))[3]):
+        return row
+    return codec.dumps([*request[:3], failed("result_omitted")])
+
+
+def _has_value(result: object) -> bool:
+    if isinstance(result, list):
+        return any(map(_has_value, cast("list[object]", result)))
+    # CBOR integers start below 0x40. They stay, so that a repeated `increment` gets its number.
+    return isinstance(result, bytes) and len(result) > 1 and result[0] >= 0x40
+
+
+def visible_states(store: str, rows: list[Any], deleted: set[str], engine: Engine) -> list[Any]:
+    """Omit the values that a strong delete hides. Remove the keys that exist from `deleted`."""
+    visible: list[Any] = []
+    for key, body in rows:
+        if tombstone := engine.get(TOMBSTONES, stored_key(STORE_PREFIX + store, key)):
+            state, (stamp, _) = carried_state(body), read_stamped(tombstone[HEADER_BYTES:])
+            if state.stamp <= stamp:
+                continue
+            if isinstance(state, RegisterState):
+                state.entries = [entry for entry in state.entries if entry.stamp > stamp]
+                body = state.encode()[1]
+        if key in deleted and not carried_state(body).is_dead:
+            deleted.remove(key)
+        visible.append([key, body])
+    return visible
+
+
+def without_strong_value(store: str, conflicts: list[bytes], engine: Engine) -> set[str]:
+    """Return the keys of these conflicts that have no strong value."""
+    keys = {codec.loads(conflict)[0] for conflict in conflicts}
+    return {key for key in keys if not engine.get(KV, stored_key(STORE_PREFIX + store, key))}

@@ -1,0 +1,133 @@
+"""A backup has no deleted values, and a paused copy starts no work."""
+
+import asyncio
+import re
+import socket
+
+import pytest
+
+import quorate
+from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
+from quorate.core.machine.store import REQUESTS
+from tests.scenarios import run_scenario
+
+started = []
+
+
+class Shop(quorate.Agent):
+    consistency = "strong"
+
+    async def save(self, value: str) -> str:
+        await self.state.put("strong", value)
+        await self.state.put("weak", value + "weak", consistency="eventual")
+        return value + "result"
+
+    async def prepare(self) -> None:
+        await self.remind("note", after=0.1)
+        self.timer(lambda: started.append("timer"), after=0.1)
+        await self.agents.get(Shop, "other").options(delivery="exactly_once").tell.note("tell")
+
+    async def note(self, what: str = "reminder") -> None:
+        started.append(what)
+
+    @quorate.on("news", to="shop")
+    async def on_news(self, message: object) -> None:
+        started.append("handler")
+
+    @quorate.durable
+    async def order(self, what: str) -> None:
+        await quorate.step("charge", note, what)
+
+
+async def note(what):
+    started.append(what)
+
+
+def restore(folder, **options):
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        peers = {"a": f"127.0.0.1:{probe.getsockname()[1]}"}
+    quorate.restore(folder / "backup", [folder / "a"], peers=peers, **options)
+    return lambda: quorate.Host(
+        "a", data=folder / "a", peers=peers, admin="127.0.0.1:0", timeout_s=30
+    )
+
+
+def test_a_backup_has_no_deleted_values(tmp_path):
+    async def scenario():
+        async with quorate.Host.open(tmp_path / "old", timeout_s=30) as host:
+            await host.agents.get(Shop, "shop").options(request_id="s").save("secret-state")
+            await host.agents.stop("shop")
+            await host.kv.update("key", lambda _: "secret-request", request_id="u")
+            await host.kv.put("large", "secret-large " * 200_000)
+            await host.kv.delete_prefix("")
+            count = await host.kv.increment("count", request_id="i")
+            store, dropped = host.store("kept"), host.store("dropped")
+            await store.put("hidden", "secret-hidden")
+            await store.update("hidden", lambda _: "secret-conflict", consistency="strong")
+            await store.delete("hidden", consistency="strong")
+            await store.or_set("set").add("secret-element")
+            await store.delete("set")
+            for level in ("eventual", "strong"):
+                await dropped.put(level, "secret-dropped", consistency=level)
+                await dropped.events("log").append("secret-event", consistency=level)
+            await asyncio.sleep(3)  # an agent's state is deleted in the background
+            await host.delete_store("dropped")
+            await dropped.put("new", 1)
+            assert host.statistics()["last_backup_timestamp_s"] == 0
+            info = await host.backup(tmp_path / "backup")
+        assert set(re.findall(rb"secret-[a-z]+", (tmp_path / "backup").read_bytes())) == set()
+        assert info.missing == ()
+        async with quorate.Host.open(tmp_path / "old", timeout_s=30) as host:
+            assert host.statistics()["last_backup_timestamp_s"] > 0
+        async with restore(tmp_path)() as host:
+            await host.ready(30)
+            assert await host.store("dropped").keys() == ["new"]
+            assert await host.kv.increment("count", request_id="i") == count
+            with pytest.raises(quorate.UsageError, match="before a restore"):
+                await host.kv.update("key", lambda _: "again", request_id="u")
+            rows = host.runtime.folder.state.store.scan(REQUESTS)
+            size_bytes = sum(len(key + row) + REQUEST_OVERHEAD_BYTES for key, row in rows)
+            assert host.machine.requests_size_bytes == size_bytes
+
+    run_scenario(scenario())
+
+
+def test_a_paused_copy_starts_nothing_until_it_is_resumed(tmp_path):
+    async def scenario():
+        async with quorate.Host.open(tmp_path / "old", timeout_s=30) as host:
+            for queue in ("host", "client"):
+                await host.queue(queue, retry=1).put(f"{queue} job")
+            await host.backup(tmp_path / "backup")
+        make = restore(tmp_path, paused=True)
+        async with make() as host:
+            await host.ready(30)
+        async with make() as host, quorate.connect(host.admin_address) as client:
+            await host.ready(30)
+            tasks = []
+            for name, user in (("host", host), ("client", client)):
+                watch = user.topic("news").watch(group=name)
+                tasks += [user.queue(name).work(note), watch.work(lambda _, name=name: note(name))]
+            tasks = [*map(asyncio.create_task, tasks)]
+            shop = host.agents.get(Shop, "shop")
+            await shop.prepare()
+            await host.runs.start(shop.order("step"))
+            await host.runs.schedule("often", shop.order("schedule"), every=1)
+            await asyncio.sleep(1)
+            await host.topic("news").publish("subject", 1)
+            await asyncio.sleep(3)
+            assert started == []
+            assert "paused" in [problem.kind for problem in (await host.health()).problems]
+            assert not await client.delete_store("none")
+            await client.resume()
+            expected = {"host job", "client job", "host", "client", "step", "schedule"}
+            expected |= {"reminder", "timer", "tell", "handler"}
+            for _ in range(100):
+                await asyncio.sleep(0.1 * (set(started) != expected))
+            assert set(started) == expected
+            assert "paused" not in [problem.kind for problem in (await host.health()).problems]
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    run_scenario(scenario())
