@@ -133,5 +133,5 @@ def _wanted(one: Any) -> DependencyKey:
     if isinstance(key, str) and isinstance(where, str):
         return DependencyKey(where, key, None)
     if isinstance(key, str) and isinstance(where, StoreLike):
-        return DependencyKey(f"s:{where.name}", key, where)
+        return DependencyKey(f"s:{getattr(where, '_storage_name', where.name)}", key, where)
     raise UsageError(f"depends_on takes keys, (namespace, key) and (store, key), not {one!r:.80}")

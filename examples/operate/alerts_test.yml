@@ -279,3 +279,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, host: a}
             exp_annotations: {summary: "Host a has counted new dead-lettered jobs. Run `quorate queue list`."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_last_backup_timestamp_seconds{job="quorate",host="a"}', values: 60x1620}
+    alert_rule_test:
+      - {alertname: QuorateBackupOverdue, eval_time: 25h}
+      - alertname: QuorateBackupOverdue
+        eval_time: 27h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations: {summary: "The cluster has had no complete backup for over a day. Run `quorate backup`, and check its schedule."}

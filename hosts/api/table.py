@@ -41,7 +41,7 @@ COMMANDS: Final = {
     "reachability": ("cluster", ""),
     "statistics": ("cluster", ""),
     "clients": ("clients", ""),
-    "store": ("stores", "list, read and write stores, and show their conflicts"),
+    "store": ("stores", "list, read, write and drop stores, and show their conflicts"),
     "agent": ("agents", "named agents: list, start, call, move, stop"),
     "hosts": ("hosts", "manage the hosts that run agents: list, drain, labels"),
     "queue": ("queues", "job queues: list, show, put, take, retry, cancel"),
@@ -50,6 +50,7 @@ COMMANDS: Final = {
     "limit": ("guards", "rate limits: list, delete"),
     "breaker": ("guards", "circuit breakers: list, delete"),
     "backup": ("snapshots", ""),
+    "resume": ("cluster", ""),
     "partition": ("partition", "show network partitions and what was reconciled after them"),
 }
 """The resource that declares each command, and the help text of a command that has verbs."""

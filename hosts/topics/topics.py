@@ -272,6 +272,7 @@ class Topics:
 
     def wake_groups(self) -> None:
         """Start a round of each consumer group, because the host may take messages again."""
+        self._delegated.on_snapshot_installed()  # wakes the requests of other processes
         for share in self._shares.values():
             share.check_soon()
 

@@ -9,7 +9,7 @@ import pytest
 import quorate
 from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
 from quorate.core.machine.store import REQUESTS
-from tests.scenarios import run_scenario
+from tests.scenarios import run_real
 
 started = []
 
@@ -27,10 +27,13 @@ class Shop(quorate.Agent):
         self.timer(lambda: started.append("timer"), after=0.1)
         await self.agents.get(Shop, "other").options(delivery="exactly_once").tell.note("tell")
 
-    async def note(self, what: str = "reminder") -> None:
+    async def on_reminder(self, id: str, data: object) -> None:
+        started.append("reminder")
+
+    async def note(self, what: str) -> None:
         started.append(what)
 
-    @quorate.on("news", to="shop")
+    @quorate.on("news", "*", agent="shop")
     async def on_news(self, message: object) -> None:
         started.append("handler")
 
@@ -90,7 +93,7 @@ def test_a_backup_has_no_deleted_values(tmp_path):
             size_bytes = sum(len(key + row) + REQUEST_OVERHEAD_BYTES for key, row in rows)
             assert host.machine.requests_size_bytes == size_bytes
 
-    run_scenario(scenario())
+    run_real(scenario())
 
 
 def test_a_paused_copy_starts_nothing_until_it_is_resumed(tmp_path):
@@ -130,4 +133,4 @@ def test_a_paused_copy_starts_nothing_until_it_is_resumed(tmp_path):
                 task.cancel()
             await asyncio.wait(tasks)
 
-    run_scenario(scenario())
+    run_real(scenario())

@@ -24,7 +24,7 @@ class StoreDeletions:
     def tick(self) -> None:
         """Start a call on every host, and repeat that while active."""
         if self.is_active:
-            self._world.queue.call_later(0.5, self.tick)
+            self._world.queue.after(0.5, self.tick)
             for machine in self._world.running():
                 if machine.host is not None:
                     machine.spawn(self._call(machine.host))

@@ -75,7 +75,7 @@ def test_an_operator_sets_a_lower_bound_and_bad_input_leaves_nothing(tmp_path, m
 
 
 @pytest.mark.runner(run=run_real)
-async def test_a_watch_resumes_from_kept_history_and_not_from_lost_history(tmp_path):
+async def test_a_watch_resumes_only_where_the_backup_ends(tmp_path):
     async with Host("a", data=tmp_path / "old" / "a", **SETTINGS) as old:
         await old.ready(30)
         kept = await old.kv.put("k", "kept")
@@ -84,8 +84,9 @@ async def test_a_watch_resumes_from_kept_history_and_not_from_lost_history(tmp_p
     quorate.restore(tmp_path / "backup", [tmp_path / "new" / "a"])
     async with Host("a", data=tmp_path / "new" / "a", **SETTINGS) as new:
         await new.kv.put("k", "new")
-        watch = new.kv.watch("k", after=kept.revision)
-        assert [(await anext(watch)).value for _ in range(2)] == ["kept", "new"]
+        assert (await anext(new.kv.watch("k", after=kept.revision + 1))).value == "new"
+        with pytest.raises(Compacted, match="compacted"):
+            await anext(new.kv.watch("k", after=kept.revision))
         with pytest.raises(Compacted, match="restored or recovered") as refused:
             await anext(new.kv.watch("k", after=lost.revision + 1))
         watch = new.kv.watch("k", from_revision=refused.value.oldest_revision)
