@@ -150,10 +150,9 @@ class NewStates:
 
     def finish(self, applied: Vector, actors: dict[int, str], ring: Ring | None) -> None:
         """Write the final mark and flush. Each update up to `applied` is either present or lost."""
-        self._save_pages()
         mark = FlushCheckpoint(0, 0, applied, {}, actors, ring)
         self._disk.put(META, MARK, mark.encode())
-        self._disk.flush_blocking()
+        self.save()
 
     def save(self) -> None:
         """Flush the states added so far, so that another instance can continue."""

@@ -87,11 +87,7 @@ class StateMerger:
 
         Every update in `cut` must have been applied here, or collected by some owner.
         """
-        merged = dict(self.collected)
-        for actor, seq in cut.items():
-            if seq > merged.get(actor, 0):
-                merged[actor] = seq
-        self.collected = merged
+        self.collected = joined(self.collected, dict(cut))
 
     def cut_of(self, store: str, key: str) -> Vector:
         """Return the part of the collected cut that is valid for a key."""

@@ -57,16 +57,8 @@ class StoreDependencies:
     on_fatal: Callable[[BaseException], None]
 
 
-def _nobody(peer: str) -> None:
-    return None
-
-
 def _all_heard(partition: int, replicas: int) -> frozenset[str]:
     return frozenset()
-
-
-def _everything(partition: int, replicas: int) -> bool:
-    return True
 
 
 Listener = Callable[[str, str], None]
@@ -130,9 +122,9 @@ class StoreContext(ReplicaHooks):
         self._listeners: dict[str, PrefixIndex[Listener]] = {}
         self.conflict_listeners: dict[str, Callable[[Conflict], None]] = {}
         """By store."""
-        self.sync_needed: Callable[[str], None] = _nobody
+        self.sync_needed: Callable[[str], None] = lambda peer: None
         """Requests anti-entropy with a peer whose log lacks updates that this host needs."""
-        self.ready: Callable[[int, int], bool] = _everything
+        self.ready: Callable[[int, int], bool] = lambda partition, replicas: True
         """(partition, replica count): whether this host has all of that shard."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """The members that were unreachable when a shard moved here. Their data may be missing."""

@@ -18,7 +18,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core.errors import NoQuorum, NotFound, Partitioned, StaleReplica, UsageError, WrongType
+from quorate.core.errors import NoQuorum, NotFound, Partitioned, StaleReplica, WrongType
 from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
@@ -31,12 +31,7 @@ def check_key(key: object) -> str:
     """Return the key, or raise `UsageError` unless it is a string of 1 to 448 UTF-8 bytes."""
     if type(key) is str and key.isascii() and 0 < len(key) <= KEY_BYTES_MAX:
         return key
-    text = check_replica_key(key)
-    try:
-        text.encode()
-    except UnicodeEncodeError as error:
-        raise UsageError(f"key {text[:40]!r} cannot be written as UTF-8") from error
-    return text
+    return check_replica_key(key)
 
 
 class UpdateRequest(NamedTuple):

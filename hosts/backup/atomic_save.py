@@ -48,7 +48,8 @@ async def save(
     except OSError as error:
         raise file_error(error, target) from error
     finally:
-        _give_up(unfinished, handle)
+        handle.close()
+        unfinished.unlink(missing_ok=True)
 
 
 def _open(target: Path) -> tuple[Path, Path, FileIO]:
@@ -82,8 +83,3 @@ def _finish(unfinished: Path, target: Path, handle: FileIO) -> BackupInfo:
     unfinished.replace(target)
     sync_folder(target.parent)
     return info
-
-
-def _give_up(unfinished: Path, handle: FileIO) -> None:
-    handle.close()
-    unfinished.unlink(missing_ok=True)

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, cast
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.import_export import NewStates, seen_by
 from quorate.consistency.replica.replica import STATE_TABLES
-from quorate.consistency.replica.states import KeyState, Vector
+from quorate.consistency.replica.states import KeyState, Vector, joined
 from quorate.consistency.ring.placement import Placement, Ring
 from quorate.core.clock import Scheduler
 from quorate.core.errors import ConfigError, StorageFull, WrongDataFolder
@@ -69,11 +69,8 @@ class NewStores:
 
     def take(self, rows: Sequence[tuple[str, KeyState]]) -> None:
         """Write key states of the current store."""
-        seen = self._seen
         for _, state in rows:
-            for actor, seq in seen_by(state).items():
-                if seq > seen.get(actor, 0):
-                    seen[actor] = seq
+            self._seen = joined(seen_by(state), self._seen)
         for states in self._states:
             states.take(rows)
 
@@ -87,12 +84,8 @@ class NewStores:
 
         Such an update is either here or was lost with the old group, so no host must wait for it.
         """
-        had: Vector = {
-            actor: max(applied.get(actor, 0), self._seen.get(actor, 0))
-            for actor in {*applied, *self._seen}
-        }
         for states in self._states:
-            states.finish(had, actors, ring)
+            states.finish(joined(self._seen, applied), actors, ring)
         is_one = len(self._states) == 1
         self.close()
         if is_one:

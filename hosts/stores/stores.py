@@ -122,29 +122,26 @@ class Stores(StoreNotifier):
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
         """Return a key's version on its reachable owners, or None if there is no such store."""
-        if self._open is None:
-            self.start()
+        self.start()
         return None if self._open is None else await self.request_handler.key_versions(name, key)
 
     def start(self) -> None:
         """Open the stores if the data folder or the group has any."""
         machine = self._host.folder.state.machine
-        known = machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1)
+        known = self._open or machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1)
         if known or self._host.folder.has_stores:
             self._opened()
 
     def refresh(self) -> None:
         """Take the ring and the store definitions from the group's state at once."""
-        if self._open is None:
-            self.start()
+        self.start()
         self._check_timer.cancel()
         self._catalog_changed = True
         self._check_now()
 
     def exists(self, name: str) -> bool:
         """Return whether this host's copy of the group's state defines a store."""
-        if self._open is None:
-            self.start()
+        self.start()
         catalog = self._open and self._open.plane.catalog
         return catalog is not None and catalog.peek(catalog.storage_name(name)) is not None
 
