@@ -156,6 +156,10 @@ class Client:
         consistency: UpdateLevel = "eventual",
         durable: bool = True,
     ) -> Store[V]: ...
+    def delete_store(
+        self, name: str, *, timeout: float | None = None, request_id: str | None = None
+    ) -> bool: ...
+    def resume(self, *, timeout: float | None = None) -> None: ...
     def topic(
         self,
         name: str,
