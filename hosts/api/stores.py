@@ -207,6 +207,7 @@ class StoreDeleted(Struct):
     "stores.drop",
     "POST /v1/stores/{store}/drop",
     python="Host.delete_store",
+    role="operate",
     command=Command(
         "store drop",
         "store --request-id",

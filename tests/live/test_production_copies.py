@@ -17,15 +17,14 @@ started = []
 class Shop(quorate.Agent):
     consistency = "strong"
 
-    async def save(self, value: str) -> str:
+    async def save(self, value: str) -> None:
         await self.state.put("strong", value)
         await self.state.put("weak", value + "weak", consistency="eventual")
-        return value + "result"
 
     async def prepare(self) -> None:
         await self.remind("note", after=0.1)
         self.timer(lambda: started.append("timer"), after=0.1)
-        await self.agents.get(Shop, "other").options(delivery="exactly_once").tell.note("tell")
+        self.agents.get(Shop, "other").options(delivery="exactly_once").tell.note("tell")
 
     async def on_reminder(self, id: str, data: object) -> None:
         started.append("reminder")
@@ -59,7 +58,7 @@ def restore(folder, **options):
 def test_a_backup_has_no_deleted_values(tmp_path):
     async def scenario():
         async with quorate.Host.open(tmp_path / "old", timeout_s=30) as host:
-            await host.agents.get(Shop, "shop").options(request_id="s").save("secret-state")
+            await host.agents.get(Shop, "shop").save("secret-state")
             await host.agents.stop("shop")
             await host.kv.update("key", lambda _: "secret-request", request_id="u")
             await host.kv.put("large", "secret-large " * 200_000)
