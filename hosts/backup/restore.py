@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, cast
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.import_export import NewStates, seen_by
 from quorate.consistency.replica.replica import STATE_TABLES
-from quorate.consistency.replica.states import KeyState, Vector
+from quorate.consistency.replica.states import KeyState, Vector, joined
 from quorate.consistency.ring.placement import Placement, Ring
 from quorate.core.clock import Scheduler
 from quorate.core.errors import ConfigError, StorageFull, WrongDataFolder
@@ -69,11 +69,8 @@ class NewStores:
 
     def take(self, rows: Sequence[tuple[str, KeyState]]) -> None:
         """Write key states of the current store."""
-        seen = self._seen
         for _, state in rows:
-            for actor, seq in seen_by(state).items():
-                if seq > seen.get(actor, 0):
-                    seen[actor] = seq
+            self._seen = joined(seen_by(state), self._seen)
         for states in self._states:
             states.take(rows)
 
@@ -87,12 +84,8 @@ class NewStores:
 
         Such an update is either here or was lost with the old group, so no host must wait for it.
         """
-        had: Vector = {
-            actor: max(applied.get(actor, 0), self._seen.get(actor, 0))
-            for actor in {*applied, *self._seen}
-        }
         for states in self._states:
-            states.finish(had, actors, ring)
+            states.finish(joined(self._seen, applied), actors, ring)
         is_one = len(self._states) == 1
         self.close()
         if is_one:
@@ -200,6 +193,7 @@ def restore(
     peers: Mapping[str, str] | None = None,
     progress: Progress | None = None,
     revision_above: int = 0,
+    paused: bool = False,
 ) -> BackupInfo:
     """Create the data folders of a new cluster from a backup. Blocks while it works.
 
@@ -212,6 +206,8 @@ def restore(
         progress: Called with the bytes read so far and the size of the file.
         revision_above: Make all new revisions and fencing tokens greater than this number. It is
             needed only if this machine's clock, or that of an earlier restore, was wrong.
+        paused: Start no steps, jobs, schedules, reminders or handlers until `Host.resume` is
+            called. Use it for every copy of a production cluster.
 
     Returns:
         A summary of the backup.
@@ -233,7 +229,7 @@ def restore(
     disks = Disks()
     work = RestoreJob(file, hosts, disks, revision_above)
     try:
-        work.run()
+        work.run(paused=paused)
     except BaseException as error:
         work.close()
         for host in hosts:
@@ -272,7 +268,7 @@ class RestoreJob:
         self._unsaved_bytes = 0
         self._stores: NewStores | None = None
 
-    def run(self) -> None:
+    def run(self, *, paused: bool = False) -> None:
         for host in self._hosts:
             self._disks.begin(host.folder)
         first = self._hosts[0].folder / "state" / FIRST_GENERATION
@@ -291,7 +287,7 @@ class RestoreJob:
         if group is None:
             group = self._engine(first, TABLES, STATE_FORMAT, {})
         group.commit_blocking()
-        machine = self._go_on(group)
+        machine = self._go_on(group, paused)
         if self._stores is not None:
             ending = self._file.ending
             self._stores.finish(
@@ -326,7 +322,7 @@ class RestoreJob:
             self._unsaved_bytes = 0
             engine.commit_blocking()
 
-    def _go_on(self, engine: Engine) -> Machine:
+    def _go_on(self, engine: Engine, paused: bool) -> Machine:
         """Raise the revision and apply the new group's first entry."""
         store = StateStore(engine, NO_LOOP, tables=TABLES)
         machine = Machine(store)
@@ -334,7 +330,7 @@ class RestoreJob:
         known, made_at_s = machine.revision, self._file.facts["made_at"]
         first = revisions.first_revision(known, made_at_s, self._disks.wall(), self._revision_above)
         machine.skip_revisions(known, first)
-        bootstrap_entry.begin_new_group(machine, hosts, self._disks.fresh_session())
+        bootstrap_entry.begin_new_group(machine, hosts, self._disks.fresh_session(), paused)
         store.flush_blocking()
         return machine
 
