@@ -21,6 +21,8 @@ RECENT_RATIO: Final = 0.8
 RETRY_AFTER_S: Final = 1.0
 DATA_NAMESPACES: Final = (AGENT_MESSAGES, OUTBOX, STEPS, "quorate.run.mail", "quorate.run.pieces")
 """The internal namespaces that grow with a program's data. The others keep work moving."""
+RUN_ENDINGS: Final = ("~cancel", "~ending", "~position", "~undo")
+"""How the journal rows begin that a run needs to end, after which it can be deleted."""
 NEW_RUN: Final = ("quorate.runs", "exists", "=", False)
 """The comparison that guards the start of a run, without its key."""
 
@@ -67,8 +69,9 @@ def adds_data(command: Sequence[Any]) -> bool:
         return adds_data(command[-1])
     if op == ops.TXN:
         steps = (*command[2], *command[3])
-        # To replace an internal row, as for the next attempt of a message, adds nothing.
+        # To replace an internal row, as for a dead letter, adds nothing.
         replaced = {step[1] for step in steps if step[0] == ops.DELETE and is_internal(step[1])}
+        replaced |= {ns for ns, _, by, *_ in command[1] if by == "version" and ns == AGENT_MESSAGES}
         starts_run = any((ns, *condition) == NEW_RUN for ns, _, *condition in command[1])
         if starts_run and any(step[0] == ops.PUT for step in steps):
             return True
@@ -81,6 +84,8 @@ def adds_data(command: Sequence[Any]) -> bool:
 
 
 def _is_data(namespace: str, key: str, value: bytes | None) -> bool:
+    if namespace == STEPS and key.partition("*")[2].startswith(RUN_ENDINGS):
+        return False
     is_message = namespace == TOPICS and key.startswith("m*")
     is_counted = is_message or namespace in DATA_NAMESPACES or not is_internal(namespace)
     return is_counted and value is not None

@@ -382,14 +382,15 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
         remedy += " Writes then resume automatically. `quorate disk usage` shows the data."
         contents = found.reports[full[0]].get("disk_contents", "")
         yield DetectedProblem("no_space", full, what, remedy, contents)
-    elif len(able) < needed:
+    if len(able) < needed:
         missing = sorted(set(voters) - set(able))
         some = "" if needed - len(able) == len(missing) else f"at least {needed - len(able)} of "
         what = (
             f"there is no quorum as seen from host {found.host}, with {len(able)} of "
             f"{_count(len(voters), 'voter')} available and {needed} needed"
         )
-        remedy = f"Bring back {some}{_names(missing)}."
+        action = "Free disk space on" if set(missing) <= set(full) else "Bring back"
+        remedy = f"{action} {some}{_names(missing)}."
         if len(present) < needed:
             remedy += (
                 " If the others are running, this side is cut off by a network partition: ask "

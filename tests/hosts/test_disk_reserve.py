@@ -7,6 +7,7 @@ import pytest
 import quorate
 from quorate import StorageFull
 from quorate.chaos.virtual.cluster import VirtualCluster
+from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import on_three_hosts
 from tests.scenarios import FAST, run_scenario
 
@@ -19,12 +20,12 @@ async def set_free(cluster, free_bytes, names=None):
     for name in names or cluster.hosts:
         cluster.world.machines[name].disk.model.space = free_bytes, 1000 * GIB
         cluster.hosts[name].runtime.reserve.check()
-    await asyncio.sleep(0.5)
+    await pause(0.5)
 
 
 async def slow(name):
     STARTED.append(name)
-    await asyncio.sleep(2)
+    await pause(2)
 
 
 class Notes(quorate.Agent):
@@ -57,12 +58,13 @@ class Notes(quorate.Agent):
 async def test_every_kind_of_new_data_is_refused_and_deletes_work(cluster, beside):
     host = cluster.hosts["a"]
     store, notes = host.store("s"), host.agents.get(Notes, "n")
+    members = store.or_set("set")
     writes = [
         lambda key: host.kv.put(key, 1),
         lambda key: host.kv.put(key, bytes(2 << 20), request_id=key),
         host.queue("q").put,
         lambda key: host.runs.start(notes.child(), request_id=key),
-        lambda key: store.("set").add(key),
+        lambda key: members.add(key),
     ]
     for level in ("strong", "eventual"):
         writes += [
@@ -77,9 +79,9 @@ async def test_every_kind_of_new_data_is_refused_and_deletes_work(cluster, besid
         with pytest.raises(StorageFull, match="delete data"):
             await write("new")
     async with host.lock("lock"):
-        await asyncio.sleep(30)
+        await pause(30)
         await host.kv.delete("old")
-    await store.("set").remove("old")
+    await members.remove("old")
     await host.runs.get("old").delete()
     for level in ("strong", "eventual"):
         await store.delete("old" + level, consistency=level)
@@ -103,7 +105,7 @@ async def test_jobs_drain_and_those_that_write_wait(cluster, beside):
     await set_free(cluster, FULL)
     beside(queue.work(handle))
     await reads
-    await asyncio.sleep(20)
+    await pause(20)
     await set_free(cluster, AMPLE)
     await writes
     assert STARTED == ["reads", "writes"]
@@ -114,9 +116,9 @@ async def test_accepted_runs_wait(cluster, beside):
     STARTED.clear()
     host, kinds = cluster.hosts["a"], ["step", "call", "turn", "child"]
     runs = [await host.runs.start(host.agents.get(Notes, kind).work(kind)) for kind in kinds]
-    await asyncio.sleep(1)
+    await pause(1)
     await set_free(cluster, FULL)
-    await asyncio.sleep(90)
+    await pause(90)
     await set_free(cluster, AMPLE)
     assert await asyncio.gather(*runs) == kinds
     assert STARTED == ["step"]
@@ -141,8 +143,8 @@ async def test_writes_are_refused_only_without_a_majority_that_has_room(names):
 async def test_a_sleeping_run_can_be_cancelled(cluster, beside):
     host = cluster.hosts["a"]
     run = await host.runs.start(host.agents.get(Notes, "n").work("sleep"))
-    await asyncio.sleep(0.5)
+    await pause(0.5)
     await set_free(cluster, FULL)
     await run.cancel()
-    await asyncio.sleep(10)
+    await pause(10)
     assert run.status == "cancelled"

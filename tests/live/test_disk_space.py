@@ -186,7 +186,7 @@ async def test_compaction_on_demand_waits_for_the_lock_and_for_room(
         await until(lambda: not host.machine.lock(compaction.LOCK).waiters)
     with monkeypatch.context() as patch:
         patch.setattr(rewrite, "free_bytes", lambda path: MIB)
-        with pytest.raises(StorageFull, match="1 MiB are free"):
+        with pytest.raises(StorageFull, match="MiB more than are free"):
             await host.request("disk.compact")
     await host.kv.put("still", "serving")
     assert "state" in await command(host, "compact")

@@ -109,7 +109,13 @@ async def test_disks_fill_and_fail():
         assert await seen(a) == [("disk_full", "c")]
         disks["b"].full = True
         await write()
-        assert await seen(a) == [("no_quorum", "a"), ("disk_full", "b"), ("disk_full", "c")]
+        assert await seen(a) == [
+            ("no_space", "b", "c"),
+            ("no_quorum", "a"),
+            ("disk_full", "b"),
+            ("disk_full", "c"),
+        ]
+        assert "Bring back" not in str(await a.health())
         assert "recover" not in str(await a.health())
         disks["b"].full = disks["c"].full = False
         await write()
