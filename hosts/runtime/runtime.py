@@ -42,9 +42,11 @@ from quorate.core.wire.relay import RELAY, Relay
 from quorate.hosts.agents.engine import MESSAGES as AGENT_MESSAGES
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.backup.handler import BackupHandler
+from quorate.hosts.backup.records import is_paused
 from quorate.hosts.datadir import diverged
 from quorate.hosts.datadir.compaction import Compactor
 from quorate.hosts.datadir.folder import RESTORED, DataFolder
+from quorate.hosts.datadir.reserve import DiskReserve
 from quorate.hosts.datadir.usage import DiskUsage
 from quorate.hosts.health.history import History
 from quorate.hosts.logs.host_log import HostLog
@@ -146,6 +148,7 @@ class Runtime(Hooks):
         self.stalemate = CopiedFolderCheck(self.bootstrap, self.host_log, later)
         self.book = PeerBook(host_id, self.mesh, settings, loop.call_later)
         self.group = self._make_group()
+        self.group.is_paused = is_paused(self.group.machine)
         versions = self.group.versions
         versions.peers, versions.about = self._arrived_peers, self.mesh.about
         if settings.command_version_max is not None:
@@ -200,7 +203,8 @@ class Runtime(Hooks):
         self._disruptions: DisruptionMonitor | None = None
         self.history = History(self.group, loop, self.stores, self.agents, self.queues)
         self.disk = DiskUsage(folder, self.stores, self.clock, self._tasks)
-        self.compactor = Compactor(self.disk, self.claims, self.host_log)
+        self.reserve = DiskReserve(self.group, folder, self.disk, self.stores, self.relay.is_up)
+        self.compactor = Compactor(self.disk, self.reserve, self.claims, self.host_log)
         self._takers = {
             DIGEST: self.digests.on_message,
             FOUND: self.bootstrap.on_message,
@@ -316,6 +320,7 @@ class Runtime(Hooks):
         self.request_keeper.start()
         if settings.command_version_max is not None:
             self._tasks.spawn(self.group.versions.store_postponement())
+        self.reserve.start(self.driver)
         self.stores.start()
         self.partition.start()
         self.agents.start(settings.agents)
@@ -354,6 +359,8 @@ class Runtime(Hooks):
             self._log_version = machine.log_version
             self.reporter.on_switched(machine.log_version)
             self.group.versions.switched.notify()
+        if self.group.is_paused:  # only a restore begins a pause
+            self._check_pause()
         effects = machine.effects
         if changes := effects.lease_changes:
             self.keeper.on_applied(changes)
@@ -369,6 +376,13 @@ class Runtime(Hooks):
                 self.queues.writes.on_failed(*job)
         self.digests.on_applied(index)
         self.stores.on_applied()
+
+    def _check_pause(self) -> None:
+        was_paused, self.group.is_paused = self.group.is_paused, is_paused(self.group.machine)
+        if was_paused and not self.group.is_paused:
+            self.queues.on_stalled()
+            self.topics.wake_groups()
+            self.agents.parts.timers.on_woke()
 
     def has_waiters(self) -> bool:
         if self.group.subscriptions.waiting or self.queues.has_waiters or self.topics.logs.open:
@@ -405,6 +419,7 @@ class Runtime(Hooks):
         self.folder.guard_state()
         self.digests.on_snapshot_installed()
         self.group.on_snapshot_installed()
+        self._check_pause()
         self.leases.on_snapshot_installed(self.group.machine)
         self.stores.on_applied()
         self.agents.on_snapshot_installed()
@@ -506,6 +521,7 @@ class Runtime(Hooks):
         self._check_quorum(has_link_failed=not up and peer in self.configuration.voters)
         self.stores.on_peer(peer, up=up)
         self.relay.on_link(peer, up=up)
+        self.reserve.check()
 
     def _check_quorum(self, *, has_link_failed: bool = False) -> None:
         self.partition.on_links()
@@ -606,7 +622,7 @@ class Runtime(Hooks):
         if failure is not None:
             self.group.break_off(failure)
         self.group.stop()
-        keepers = (self.keeper, self.request_keeper, self.time_keeper)
+        keepers = (self.keeper, self.request_keeper, self.time_keeper, self.reserve)
         for part in (self.digests, *keepers, self.book, self.bootstrap, self.stalemate):
             part.stop()
         if self.driver is not None:
