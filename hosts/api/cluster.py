@@ -142,7 +142,7 @@ async def finalize_upgrade(call: Call, request: Empty) -> Finalized:
     "cluster.resume",
     "POST /v1/cluster:resume",
     python="Host.resume",
-    command=Command("resume", show=lambda *_: "the cluster is running"),
+    command=Command("resume", show=lambda body, _: "the cluster is running"),
 )
 async def resume(call: Call, request: Empty) -> Empty:
     """Start the pending work of a cluster that was restored with `--paused`.
