@@ -54,7 +54,9 @@ def test_tombstones_go_with_the_values_that_they_hid(hosts):
 
 def test_injected_collection_over_hidden_values_brings_them_back(monkeypatch):
     async def collect_all(collector, store, *_):
-        await collector._propose(store, [(r.key, r.version) for r in collector._page(store, "")])
+        await tombstones.remove_tombstones(
+            collector._plane.group, store, [(r.key, r.version) for r in collector._page(store, "")]
+        )
 
     monkeypatch.setattr(TombstoneCollector, "_collect", collect_all)
     assert len(visible_after_collection(3)[0]) > 1

@@ -95,6 +95,8 @@ async def _make(ask: Tour) -> None:
     await ask("PUT /v1/kv/{key}", 1, key="y")
     await ask("PUT /v1/stores/{store}/keys/{key}", [1])
     await ask("POST /v1/stores/{store}/promote", {"key": "x"})
+    await ask("POST /v1/stores/{store}/drop", store="none")
+    await ask("POST /v1/cluster:resume")
     await ask("POST /v1/agents/{name}/call", {"method": "note", "tell": True}, name="nobody")
     await ask("POST /v1/agents/{name}/call", {"method": "note", "args": [2]})
     await ask("POST /v1/dead-letters/{id}/retry", id="nothing", no=404)
