@@ -24,7 +24,7 @@ def _confirm_after_apply(group: Group, done: Callable[[bool], None]) -> None:
 
 
 async def _look_up_again(resolver: Resolver, name: str) -> list[str]:
-    return await resolver._look_up(name)
+    return await resolver.look_up(name)
 
 
 def _mutant(name: str, fault: str, *changes: Change, leader_is_faulty: bool = True) -> Mutant:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from aiohappyeyeballs import start_connection
+from aiohappyeyeballs import start_connection  # pyright: ignore[reportUnknownVariableType]
 
 from quorate.core.forks import keep_from_children
 from quorate.core.tasks import cancel_and_wait, start_task
@@ -42,7 +42,7 @@ class Resolver:
     """Remembers the addresses of names, for the times when `look_up` is slow or fails."""
 
     def __init__(self, look_up: Callable[[str], Awaitable[list[str]]] = _look_up) -> None:
-        self._look_up = look_up
+        self.look_up = look_up
         self._ips: dict[str, list[str]] = {}
         self._errors: dict[str, str] = {}
         self._lookups: dict[str, asyncio.Task[None]] = {}
@@ -54,7 +54,7 @@ class Resolver:
 
     async def _update(self, name: str) -> None:
         try:
-            self._ips[name] = await self._look_up(name)
+            self._ips[name] = await self.look_up(name)
         except (OSError, UnicodeError) as error:
             self._errors[name] = str(error)
             if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:

@@ -213,7 +213,7 @@ SHELLS: dict[str, str] = {
         f"core/wire/{name}.py": _SOCKETS
         for name in (
             *("accept", "certificates", "outbound", "link", "mesh", "port_allocator", "inbound"),
-            *("mesh_state", "tls"),
+            *("mesh_state", "tls", "dialler"),
         )
     },
     **{

@@ -44,7 +44,10 @@ async def test_a_job_is_processed_by_name(caplog: pytest.LogCaptureFixture) -> N
         await writer.request("queues.done", name="q", id="j", token=job["token"], result={1: 2})
         page = await reader.request("queues.jobs", name="q", limit=10**6, after=None)
         assert [one["value"] for one in page["jobs"]] == [{1: 2}]
-    assert "a client's api.queues.done name='q' id='j': answered" in caplog.text
+    assert (
+        "a client's api.queues.done name='q' id='j' with the token of operate: answered"
+        in caplog.text
+    )
 
 
 @scenario
