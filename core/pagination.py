@@ -159,16 +159,22 @@ class LocalPages(Page[T]):
     """
 
     def __init__(
-        self, read: Callable[[str], Page[T]], catch_up: Callable[[], Awaitable[object]], after: str
+        self,
+        read: Callable[[str], Page[T]],
+        catch_up: Callable[[], Awaitable[object]],
+        after: str,
+        read_async: Callable[[str], Awaitable[Page[T]]] | None = None,
     ) -> None:
         page = read(after)
         super().__init__(page, page.after, page.cursor)
         self._read, self._catch_up, self._from = read, catch_up, after
+        self._read_async = read_async
+        """Reads the awaited pages of a listing that must yield to the event loop."""
 
     async def _page(self, after: str) -> Page[T]:
         if after == self._from:
             await self._catch_up()
-        return self._read(after)
+        return await self._read_async(after) if self._read_async else self._read(after)
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
         return self._page(self._from).__await__()

@@ -125,3 +125,15 @@ def shield_without_logging(awaitable: Awaitable[T]) -> asyncio.Future[T]:
 
 shield: Final = shield_without_logging if sys.version_info >= (3, 14) else asyncio.shield
 """Returns a future with the outcome of an awaitable. Cancelling it leaves the awaitable running."""
+
+
+def resolve(future: asyncio.Future[Any] | None, value: object = None) -> None:
+    """Set the result of `future`, unless there is none or it is done."""
+    if future is not None and not future.done():
+        future.set_result(value)
+
+
+def retrieve_error(future: asyncio.Future[Any]) -> None:
+    """Mark a future's error as retrieved, so that asyncio does not log it if nobody waits."""
+    if not future.cancelled():
+        future.exception()

@@ -28,7 +28,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
-from quorate.core.tasks import cancel_and_wait, shield
+from quorate.core.tasks import cancel_and_wait, retrieve_error, shield
 
 FLIGHT_ID_BYTES = 12
 RELEASE_TIMEOUT_S = 2.0
@@ -67,7 +67,7 @@ class CacheCommands:
         if self._granting is None or self._granting.done():
             granting = self._leases.grant(self.lease_s)
             self._granting = self._group.own_loop.create_task(granting, "cache lease")
-            self._granting.add_done_callback(_retrieve)
+            self._granting.add_done_callback(retrieve_error)
         self._lease = lease = await shield(self._granting)
         return lease
 
@@ -200,9 +200,3 @@ def _unmoved(depends_on: Sequence[DependencyVersion]) -> list[Command]:
     return [
         commands.compare(seen.key, "mod", "=", seen.revision, seen.namespace) for seen in depends_on
     ]
-
-
-def _retrieve(task: asyncio.Task[Lease]) -> None:
-    """Mark the task's exception as retrieved, so that asyncio does not log it."""
-    if not task.cancelled():
-        task.exception()

@@ -29,7 +29,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
-from quorate.core.tasks import cancel_and_wait, shield
+from quorate.core.tasks import cancel_and_wait, retrieve_error, shield
 
 THING: Final = "lease"
 """The scope of a grant's request ID."""
@@ -276,7 +276,7 @@ class Leases(PublicApi):
         if self._granting is None or self._granting.done():
             granting = self.grant(self._session_ttl_s, timeout=timeout)
             self._granting = self._group.own_loop.create_task(granting, "session lease")
-            self._granting.add_done_callback(_retrieve)
+            self._granting.add_done_callback(retrieve_error)
         session: Lease = await shield(self._granting)
         self._session = session
         return session
@@ -467,9 +467,3 @@ class Leases(PublicApi):
 def next_check_at(hold: LeaseValidity) -> float:
     """Return when the lease is next due for renewal, or is lost if that is earlier."""
     return min(hold.due_at, hold.valid_until)
-
-
-def _retrieve(task: asyncio.Task[Lease]) -> None:
-    """Retrieve the task's error, so that asyncio does not log it when no caller is waiting."""
-    if not task.cancelled():
-        task.exception()

@@ -84,6 +84,18 @@ class AgentComponents:
         self._add_messaging(context)
         self._add_background_work(context, queues, topics)
         self._add_places(context, check_hosts)
+        self.rpc = AgentRpc(
+            context,
+            hosts=self.hosts,
+            directory=self.directory,
+            lease=self.lease,
+            activations=self.activations,
+            supervisor=self.supervisor,
+            goals=self.goals,
+            is_moving=self.migration.is_moving,
+            drainer=self.drain,
+            check_hosts=check_hosts,
+        )
         self.agents = Agents(
             context,
             classes=self.classes,
@@ -97,18 +109,7 @@ class AgentComponents:
             ownership=self.ownership,
             placement=self.placement,
             migration=self.migration,
-            remote=AgentRpc(
-                context,
-                hosts=self.hosts,
-                directory=self.directory,
-                lease=self.lease,
-                activations=self.activations,
-                supervisor=self.supervisor,
-                goals=self.goals,
-                is_moving=self.migration.is_moving,
-                drainer=self.drain,
-                check_hosts=check_hosts,
-            ),
+            remote=self.rpc,
             topics=topics,
             reports=self._reports,
             statistics=statistics,
@@ -227,7 +228,6 @@ class AgentComponents:
             context,
             self.bindings,
             self.hosts,
-            self.classes,
             move=lambda name, to: self.migration.move(name, to, interrupts=False),
             probe=context.probe or nothing_measured,
         )

@@ -215,8 +215,8 @@ class AgentEngine:
         parts.hosts.on_leases_gone(gone)
         parts.lease.on_gone(gone)
         parts.directory.wake_all()
-        parts.placement.on_leases_gone()
-        parts.ownership.on_leases_gone(gone)
+        parts.placement.on_hosts()
+        parts.ownership.leases.granted.on_gone(gone)
 
     def _on_check(self) -> None:
         self._check_timer = NO_TIMER
@@ -247,7 +247,7 @@ class AgentEngine:
     def on_leader(self, leader: str | None) -> None:
         self.parts.lease.on_leader()
         self.parts.placement.on_leader()
-        self.parts.ownership.on_leader()
+        self.parts.ownership.leases.granted.on_leader()
 
     def on_stalled(self) -> None:
         """Give up or resume work, because `Group.stalled` has changed."""
@@ -291,7 +291,7 @@ class AgentEngine:
             parts.reminders.on_held()
             parts.durable_messages.on_held()
             parts.local_runs.on_held()
-            parts.ownership.on_held()
+            parts.ownership.downs.on_held()
             self._tell_handlers()
 
     # --- shutdown ---------------------------------------------------------------------------------
@@ -301,7 +301,7 @@ class AgentEngine:
         if not self._stopped:
             self.parts.activations.is_stopping = True
             await self.shutdown.run(timeout_s, handlers)
-            await self.parts.ownership.leave(OWNERS_LEAVE_S)
+            await self.parts.ownership.leases.leave(OWNERS_LEAVE_S)
 
     def hurry(self) -> None:
         """Make `leave` wait no longer for running work."""
@@ -330,6 +330,7 @@ class AgentEngine:
             parts.schedules,
             parts.job_outbox,
             parts.timers,
+            parts.rpc,
             parts.ownership,
             parts.restarts,
             parts.placement,

@@ -137,7 +137,7 @@ class _Components:
         self.agents = RemoteAgents(transport, self.calls, self.owners, self.jobs, self.groups)
         link.on_connected = lambda: (
             self.leases.on_leader(),
-            self.owners.on_leader(),
+            self.owners.granted.on_leader(),
             self.jobs.on_connected(),
         )
         link.on_new_group = self._on_new_group
@@ -145,7 +145,7 @@ class _Components:
     def _on_new_group(self) -> None:
         # A restored group may still have these leases, but not what was done under them since.
         self.leases.lose_all(NEW_GROUP)
-        self.owners.lose_all(NEW_GROUP)
+        self.owners.granted.lose_all(NEW_GROUP)
         self.guards.on_new_group()
         self.groups.on_new_group()
 

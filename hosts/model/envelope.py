@@ -191,15 +191,17 @@ def of_message(message: Message, sender: Sender, target: str, epoch: int, now: f
     ]
 
 
-def encode_answer(value: object, what: str, bytes_max: int = BODY_BYTES_MAX) -> bytes:
-    """Encode a result. Raises `UsageError` if it cannot be encoded."""
+def encode_within(
+    value: object, what: str, bytes_max: int = BODY_BYTES_MAX, advice: str = ""
+) -> bytes:
+    """Encode the value that errors call `what`. Raises `UsageError`, `LimitExceeded`."""
     try:
         body = codec.encode_value(value)
     except UsageError as error:
-        raise UsageError(f"{what}: the result cannot be encoded: {error}") from error
+        raise UsageError(f"{what} cannot be encoded: {error}") from error
     if len(body) > bytes_max:
         raise errors.LimitExceeded(
-            f"{what}: the result has {len(body)} bytes; the limit is {bytes_max}"
+            f"{what} has {len(body)} bytes; the limit is {bytes_max}{advice}"
         )
     return body
 
@@ -208,7 +210,7 @@ def isolated_answer(value: object, what: str) -> Any:
     """Copy a result as a remote call would."""
     if is_simple(value):
         return value
-    return codec.decode_value(encode_answer(value, what))
+    return codec.decode_value(encode_within(value, f"{what}: the result"))
 
 
 # --- errors ---------------------------------------------------------------------------------------

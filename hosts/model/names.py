@@ -31,10 +31,7 @@ def check_name(name: object) -> str:
         raise UsageError(
             f"the name {name[:40]!r} contains a star, which is reserved for patterns in list()"
         )
-    try:
-        size_bytes = len(name.encode())
-    except UnicodeEncodeError as error:
-        raise UsageError(f"the name {name[:40]!r} is not valid Unicode") from error
+    size_bytes = len(name.encode())
     if size_bytes > NAME_BYTES_MAX:
         raise LimitExceeded(
             f"the name {name[:40]!r}... has {size_bytes} bytes; the limit is {NAME_BYTES_MAX}: "

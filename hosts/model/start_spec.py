@@ -7,6 +7,7 @@ from typing import Any, Final, cast
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.hosts.model.envelope import encode_within
 
 SPEC_BYTES_MAX: Final = 64 * 1024
 META_BYTES_MAX: Final = 4096
@@ -55,15 +56,7 @@ def spec_of(data: bytes) -> Spec:
 
 def encode_meta(meta: Any) -> bytes:
     """Encode an agent's metadata. Raises `UsageError`, `LimitExceeded`."""
-    if meta is None:
-        return b""
-    try:
-        data = codec.encode_value(meta)
-    except UsageError as error:
-        raise UsageError(f"meta= cannot be encoded: {error}") from error
-    if len(data) > META_BYTES_MAX:
-        raise LimitExceeded(f"meta= has {len(data)} bytes; the limit is {META_BYTES_MAX}")
-    return data
+    return b"" if meta is None else encode_within(meta, "meta=", META_BYTES_MAX)
 
 
 def meta_of(data: bytes) -> Any:

@@ -28,7 +28,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.tasks import start_task
+from quorate.core.tasks import resolve, start_task
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
@@ -240,7 +240,7 @@ class Activation:
             return
         if self._arrivals is not None:
             self._arrivals.append(message)
-            _wake_up(self._still)
+            resolve(self._still)
         wake = self._wake
         if wake is not None and not wake.done():
             wake.set_result(None)
@@ -303,7 +303,7 @@ class Activation:
 
     def nudge(self) -> None:
         """Wake the message loop, because the host may act again or the agent has resumed."""
-        _wake_up(self._wake)
+        resolve(self._wake)
 
     async def _live(self, guard: Guard | None) -> None:
         host = self.host
@@ -339,7 +339,7 @@ class Activation:
             pump.exception()  # already reported to the caller
         if self._pump is not pump or self.status in OVER:
             return
-        _wake_up(self._still)
+        resolve(self._still)
         if self._stop_reason is not None:
             self.host.on_stops_itself(self, self._stop_reason)
         else:
@@ -514,7 +514,7 @@ class Activation:
             message.timing.add(at - message.came_at, ok)
         self._end(message, ok, value)
         if self._still is not None:
-            _wake_up(self._still)
+            resolve(self._still)
 
     def _break_off(self, turn: Turn, message: Message, error: BaseException) -> None:
         """Clean up a turn whose task is ending."""
@@ -686,7 +686,7 @@ class Activation:
             if at > pace.until and pace.asked:
                 pace.closed = True
             if self._still is not None:
-                _wake_up(self._still)
+                resolve(self._still)
 
     def _end(self, message: Message, ok: bool, value: object) -> None:
         if self.degraded:
@@ -780,7 +780,7 @@ class Activation:
             return True
         loop = self.host.context.loop
         self._still, self._arrivals = loop.create_future(), arrivals
-        timer = loop.call_later(timeout_s, _wake_up, self._still)
+        timer = loop.call_later(timeout_s, resolve, self._still)
         try:
             await self._still
         finally:
@@ -869,8 +869,3 @@ class Activation:
 
 def _never() -> bool:
     return False
-
-
-def _wake_up(waiter: asyncio.Future[None] | None) -> None:
-    if waiter is not None and not waiter.done():
-        waiter.set_result(None)

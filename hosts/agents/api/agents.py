@@ -38,7 +38,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import Page, cut, following
+from quorate.core.pagination import LocalPages, Page, cut, following
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import UNTYPED, TypeForm, V
@@ -52,6 +52,7 @@ from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_links import check_link
+from quorate.hosts.agents.placement import requirements
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
@@ -353,11 +354,15 @@ class Agents(PublicApi):
             ) from None
         until = self._until(timeout)
         kind, version, starting = await self._class_now(what, until)
+        known = self._classes.get(kind)
         if isinstance(owner, AgentHooks) and owner.kind == BUILT_IN:
-            known = self._classes.get(kind)  # a failing constructor also fails the start
+            # A failing constructor also fails the start.
             starting = starting or (known is not None and known.cls.__init__ is not object.__init__)
         await self._topics.declared.wait(until)
-        demand = self._placement.demand(kind, version, resources, hints, needs)
+        memory_mb = None if known is None else known.cls.memory_mb
+        demand = requirements.demand(
+            kind, version, memory_mb=memory_mb, resources=resources, hints=hints, needs=needs
+        ).to_plain()
         place_until = 0.0
         if place_within is not None:
             await self._group.read_time_ms(max(0.0, until - self._now()))
@@ -1001,7 +1006,11 @@ class Agents(PublicApi):
 
         if wanted.is_empty:
             return AgentPages(read, catch_up, after)
-        return listing.FilteredPages(read, catch_up, after, limit)
+
+        async def scan(after: str) -> Page[AgentInfo]:
+            return read(after)
+
+        return LocalPages(read, catch_up, after, partial(listing.fill, scan, limit))
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._location(record)

@@ -93,20 +93,3 @@ async def fill(
         await asyncio.sleep(0)
         rest = await scan(page.after)
         page = Page([*rows, *rest], rest.after, page.cursor)
-
-
-class FilteredPages(AgentPages):
-    """A listing whose awaited pages are full, however few of the agents match."""
-
-    def __init__(
-        self,
-        scan: Callable[[str], Page[AgentInfo]],
-        catch_up: Callable[[], Awaitable[object]],
-        after: str,
-        limit: int,
-    ) -> None:
-        super().__init__(scan, catch_up, after)
-        self._limit = limit
-
-    async def _page(self, after: str) -> Page[AgentInfo]:
-        return await fill(super()._page, self._limit, after)

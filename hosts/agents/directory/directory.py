@@ -8,12 +8,13 @@ name.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 from quorate.core.errors import WrongType
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
 from quorate.hosts.model.classes import Classes
 from quorate.hosts.model.former_names import is_script_alias
@@ -23,7 +24,6 @@ ENDED_RECORDS_MAX: Final = 1024
 
 Change = tuple[str, AgentRecord | None, str]
 """(name, current record, reason)"""
-Listener = Callable[[str, AgentRecord | None, str], None]
 
 
 class Location(NamedTuple):
@@ -51,7 +51,6 @@ class Directory:
         self._cache: dict[str, AgentRecord] = {}
         self._ended: dict[str, AgentRecord] = {}
         self._waiters: dict[str, list[asyncio.Future[None]]] = {}
-        self._listeners: list[Listener] = []
         self._misses = 0
 
     # --- lookups ----------------------------------------------------------------------------------
@@ -156,14 +155,12 @@ class Directory:
     def on_changes(self, changes: Iterable[Change]) -> None:
         """Handle the binding changes of an applied log entry."""
         cache = self._cache
-        for name, record, why in changes:
+        for name, record, _ in changes:
             if name in cache:
                 if record is None:
                     self._keep_ended(cache.pop(name))
                 else:
                     cache[name] = record
-            for listener in self._listeners:
-                listener(name, record, why)
             if name in self._waiters:
                 self._wake(name)
 
@@ -192,11 +189,6 @@ class Directory:
             if not waiter.done():
                 waiter.set_result(None)
 
-    def listen(self, listener: Listener) -> Callable[[], None]:
-        """Call `listener(name, record, why)` at every change. Returns a function to unsubscribe."""
-        self._listeners.append(listener)
-        return lambda: self._listeners.remove(listener) if listener in self._listeners else None
-
     async def wait(self, name: str, until: float) -> bool:
         """Wait for the next change of the name or the hosts. Returns False at `until`
         (monotonic).
@@ -207,7 +199,7 @@ class Directory:
         waiter = self._loop.create_future()
         waiters = self._waiters.setdefault(name, [])
         waiters.append(waiter)
-        timer = self._loop.call_later(left_s, _expire, waiter)
+        timer = self._loop.call_later(left_s, resolve, waiter, False)
         try:
             return await waiter is None
         finally:
@@ -223,8 +215,3 @@ class Directory:
             "misses_total": self._misses,
             "waiting": sum(map(len, self._waiters.values())),
         }
-
-
-def _expire(waiter: asyncio.Future[Any]) -> None:
-    if not waiter.done():
-        waiter.set_result(False)

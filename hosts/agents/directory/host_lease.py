@@ -28,6 +28,7 @@ from quorate.core.group.freeze_detector import FreezeDetector
 from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
@@ -129,7 +130,7 @@ class HostLease:
                 return False
             waiter = self._context.loop.create_future()
             self._waiters[waiter] = None
-            timer = self._context.loop.call_later(left_s, _wake, waiter)
+            timer = self._context.loop.call_later(left_s, resolve, waiter)
             try:
                 await waiter
             finally:
@@ -413,7 +414,7 @@ class HostLease:
         for listener in tuple(self._listeners):
             listener(state)
         waiters, self._waiters = deque(self._waiters), {}
-        in_slices(self._context.loop, waiters, _wake)
+        in_slices(self._context.loop, waiters, resolve)
 
     # --- shutdown ---------------------------------------------------------------------------------
 
@@ -446,8 +447,3 @@ class HostLease:
             "remaining_s": round(self.remaining_s, 3),
             **{f"{name}_total": count for name, count in self._counts.items()},
         }
-
-
-def _wake(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
-        waiter.set_result(None)

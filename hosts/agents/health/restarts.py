@@ -15,7 +15,6 @@ from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import (
-    AgentNotFound,
     CorruptStorage,
     Fenced,
     QuorateError,
@@ -275,16 +274,6 @@ class Restarts:
                     del self._waiting[name]
 
         self._tasks.spawn(tell())
-
-    async def retry(self, name: str, *, timeout: float | None = None) -> None:
-        """Reset a failed agent. Raises `AgentNotFound`, `Refused` if it has no host,
-        `Unavailable`.
-        """
-        record = self._group.machine.agent(name)
-        if record is None:
-            raise AgentNotFound(f"agent {name!r} does not exist")
-        self._times.pop((name, record.life), None)
-        await self.bindings.update(name, record.epoch, status="placed", timeout=timeout)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -23,11 +23,12 @@ from quorate.core.errors import (
     Stopped,
 )
 from quorate.core.histogram import Histogram
+from quorate.core.tasks import retrieve_error
 from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks, nobody_heard
+from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.outbox import Outbox
@@ -194,7 +195,7 @@ class Calls:
             message.known = message.known._replace(signature=None)
         self.asks += 1
         message.future = self._own_loop.create_future()
-        message.future.add_done_callback(nobody_heard)
+        message.future.add_done_callback(retrieve_error)
         explicit_s = options.get("timeout") or self._declared_timeout_s(
             target, method, message.known
         )

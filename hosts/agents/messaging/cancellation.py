@@ -18,6 +18,7 @@ from quorate.core.errors import (
     QuorateError,
     Timeout,
 )
+from quorate.core.tasks import retrieve_error
 from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.model import envelope as wire
@@ -63,7 +64,7 @@ class CallCanceller:
         future = message.future
         if future is None or future.done():
             future = message.future = self._create_future()
-        future.add_done_callback(nobody_heard)
+        future.add_done_callback(retrieve_error)
         if message.stopping or message.ended:
             return future
         message.stopping = True
@@ -113,17 +114,11 @@ class CallCanceller:
             self.outbox.add(peer, [wire.CANCEL, id_, "", self._host_id, 0, why])
 
 
-def nobody_heard(future: asyncio.Future[Any]) -> None:
-    """Mark a future's exception as retrieved, because a cancelled caller may never read it."""
-    if not future.cancelled():
-        future.exception()
-
-
 def renewed(future: asyncio.Future[Any] | None) -> asyncio.Future[Any]:
     """Return a future for the outcome of a call. A cancelled task cancels the one it awaited."""
     if future is None or future.cancelled():
         future = asyncio.get_running_loop().create_future()
-    future.add_done_callback(nobody_heard)
+    future.add_done_callback(retrieve_error)
     return future
 
 

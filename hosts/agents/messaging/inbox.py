@@ -291,7 +291,7 @@ class Inbox:
         """Send the outcome of an ask to the host that asked."""
         if ok:
             try:
-                body = wire.encode_answer(value, "the method")
+                body = wire.encode_within(value, "the method: the result")
                 if len(body) > wire.ORDINARY_BODY_BYTES_MAX and self._directory.speaks(host) < 3:
                     raise LimitExceeded(
                         f"the method: the result has {len(body)} bytes; the limit is "

@@ -271,7 +271,7 @@ class StreamWriter:
     async def put(self, piece: object, turn: Turn) -> None:
         """See `model.generators.StreamChannel`."""
         what = f"{turn.activation.name!r}, {turn.message.method}"
-        body = wire.encode_answer(piece, what, wire.ORDINARY_BODY_BYTES_MAX)
+        body = wire.encode_within(piece, f"{what}: the result", wire.ORDINARY_BODY_BYTES_MAX)
         self.count += 1
         self._rows.append(body)
         self._bytes += len(body) + PIECE_BYTES

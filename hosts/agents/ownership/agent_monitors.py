@@ -36,18 +36,12 @@ class DownNotices(Deliveries):
 
     def on_applied(self, changes: Iterable[Change], downs: Iterable[AgentDown]) -> None:
         """Handle the binding changes and the notices of an applied log entry."""
-        self._drop_strangers(changes)
-        placed_here = self._this_host.placed_here
-        came = [
-            name
-            for name, record, why in changes
-            if why == "moved" and record is not None and placed_here(record)
-        ]
+        came = [record.name for record, why in self._keep_local(changes) if why == "moved"]
         if came:
             self._load_again(came)
         for watcher, seq, _, _ in downs:
             record = self._group.machine.agent(watcher)
-            if record is not None and placed_here(record):
+            if record is not None and self._this_host.placed_here(record):
                 self.schedule.add(watcher, seq, AT_ONCE_MS)
                 self._check_soon()
 

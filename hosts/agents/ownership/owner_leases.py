@@ -23,7 +23,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker
-from quorate.core.tasks import shield
+from quorate.core.tasks import retrieve_error, shield
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 
@@ -56,7 +56,7 @@ class OwnerLeases:
         self._host_id = host_id
         self._ttl_s = ttl_s
         self._group = group
-        self._leases = Leases(group, session_ttl_s=ttl_s)
+        self.granted = Leases(group, session_ttl_s=ttl_s)
         self._held: dict[Owner, _Holding] = {}
         self._strings: OrderedDict[int, str] = OrderedDict()
         """Lease -> the description of its owner, if this host has seen it."""
@@ -117,7 +117,7 @@ class OwnerLeases:
             owner.add_done_callback(lambda task: self._on_task_done(task))
 
     async def _grant(self, holding: _Holding, timeout_s: float) -> Lease:
-        lease = await self._leases.grant(self._ttl_s, timeout=timeout_s)
+        lease = await self.granted.grant(self._ttl_s, timeout=timeout_s)
         holding.lease = lease
         try:
             data = codec.encode_value(holding.text)
@@ -157,12 +157,8 @@ class OwnerLeases:
 
     def _spawn(self, work: Any) -> asyncio.Task[Any]:
         task = self._tasks.spawn(work)
-        task.add_done_callback(self._on_end)
+        task.add_done_callback(retrieve_error)
         return task
-
-    def _on_end(self, task: asyncio.Task[Any]) -> None:
-        if not task.cancelled():
-            task.exception()  # already reported to any waiter
 
     # --- descriptions -----------------------------------------------------------------------------
 
@@ -183,19 +179,7 @@ class OwnerLeases:
         """Return the description of a lease's owner, if this host has seen it."""
         return self._strings.get(lease)
 
-    # --- events -----------------------------------------------------------------------------------
-
-    def on_leases_gone(self, gone: list[int]) -> None:
-        self._leases.on_gone(gone)
-
-    def lose_all(self, why: str) -> None:
-        self._leases.lose_all(why)
-
-    def on_leader(self) -> None:
-        self._leases.on_leader()
-
-    def on_snapshot_installed(self, machine: Machine) -> None:
-        self._leases.on_snapshot_installed(machine)
+    # --- shutdown ---------------------------------------------------------------------------------
 
     async def leave(self, timeout_s: float) -> None:
         """Revoke all owner leases in a graceful shutdown."""
@@ -212,7 +196,7 @@ class OwnerLeases:
 
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._leases.stop()
+        await self.granted.stop()
 
     def statistics(self) -> dict[str, Any]:
-        return {"owners": len(self._held), **self._leases.statistics()}
+        return {"owners": len(self._held), **self.granted.statistics()}

@@ -99,26 +99,12 @@ class Ownership:
             self.monitors.on_applied(changes)
         self.downs.on_applied(changes, downs)
 
-    def on_leases_gone(self, gone: list[int]) -> None:
-        self.leases.on_leases_gone(gone)
-
-    def on_held(self) -> None:
-        """Resume deliveries now that the host holds its lease."""
-        self.downs.on_held()
-
-    def on_leader(self) -> None:
-        self.leases.on_leader()
-
     def on_snapshot_installed(self) -> None:
-        self.leases.on_snapshot_installed(self._group.machine)
+        self.leases.granted.on_snapshot_installed(self._group.machine)
         self.downs.on_snapshot_installed()
         self.monitors.on_snapshot_installed()
 
     # --- shutdown ---------------------------------------------------------------------------------
-
-    async def leave(self, timeout_s: float) -> None:
-        """End the agents that this host's sessions and tasks own, in a graceful shutdown."""
-        await self.leases.leave(timeout_s)
 
     def stop(self) -> None:
         """Stop all background work. Safe to call twice."""

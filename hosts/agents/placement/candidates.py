@@ -7,14 +7,12 @@ for load changes. A choice is counted immediately, before the group applies it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from dataclasses import KW_ONLY, dataclass
+from collections.abc import Collection
+from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.core.clock import Clock
-from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.agents.directory.hosts import HostRow
+from quorate.hosts.agents.directory.hosts import AgentHosts, HostRow
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView
 from quorate.hosts.agents.placement.load import LoadMeter
@@ -22,27 +20,22 @@ from quorate.hosts.agents.placement.occupancy import Occupancy, demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import HostPool, choose
 from quorate.hosts.model.classes import BUILT_IN
+from quorate.hosts.model.context import AgentContext
 
 LOADS_S: Final = 0.25
 
 
 @dataclass(eq=False, repr=False)
 class Candidates:
-    """The candidate hosts. `rows()` returns them by ID, and `version()` changes when they do."""
+    """The hosts that an agent can be placed on."""
 
-    host_id: str
-    _: KW_ONLY
-    machine: Callable[[], Machine]
-    rows: Callable[[], Mapping[str, HostRow]]
-    version: Callable[[], int]
+    context: AgentContext
+    agent_hosts: AgentHosts
     occupancy: Occupancy
     meter: LoadMeter
-    is_up: Callable[[str], bool]
-    rtt_s: Callable[[str], float | None]
-    clock: Clock
 
     def __post_init__(self) -> None:
-        self._now = self.clock.monotonic
+        self._now = self.context.group.clock.monotonic
         self._pool = HostPool(())
         self._made_of = -1
         self._made_at = float("-inf")
@@ -62,15 +55,15 @@ class Candidates:
 
     def pool(self) -> HostPool:
         """Return the current views of the hosts."""
-        version = self.version()
+        version = self.agent_hosts.changes
         if version != self._made_of or (self._dirty and self._now() - self._made_at >= LOADS_S):
-            self._pool = HostPool(map(self._view, self.rows().values()))
+            self._pool = HostPool(map(self._view, self.agent_hosts.rows.values()))
             self._leases = tuple(one.lease for one in self._pool.hosts)
             self._made_of, self._made_at, self._dirty = version, self._now(), False
         return self._pool
 
     def _view(self, row: HostRow) -> HostView:
-        own = row.id == self.host_id
+        own = row.id == self.context.host_id
         return HostView(
             row.id,
             row.lease,
@@ -79,8 +72,8 @@ class Candidates:
             row.classes,
             self.meter.load(row.id),
             row.draining,
-            own or self.is_up(row.id),
-            0.0 if own else self.rtt_s(row.id),
+            own or self.context.is_up(row.id),
+            0.0 if own else self.context.rtt_s(row.id),
         )
 
     def snapshot(self) -> tuple[HostPool, Counts]:
@@ -90,13 +83,13 @@ class Candidates:
 
     def where(self, name: str) -> str:
         """Return the host of an agent, or "" if it has none."""
-        record = self.machine().agent(name)
+        record = self.context.group.machine.agent(name)
         return "" if record is None else record.host
 
     def anyone_else(self) -> bool:
         """Whether another host that takes agents can be reached."""
         views = self.pool().views
-        return any(v.reachable and not v.draining and v.id != self.host_id for v in views)
+        return any(v.reachable and not v.draining and v.id != self.context.host_id for v in views)
 
     # --- choosing ---------------------------------------------------------------------------------
 

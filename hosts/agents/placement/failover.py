@@ -14,13 +14,12 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Refused
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import start_task
@@ -28,6 +27,7 @@ from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.failed_starts import is_lost_start
 from quorate.hosts.model.start_spec import spec_of
 
@@ -54,18 +54,14 @@ REASON_CHARS_MAX: Final = 300
 
 @dataclass(eq=False, repr=False)
 class FailoverPlacer:
-    """The leader's placer. `members()` lists all members, and `rows()` those that run agents."""
+    """The leader's placer."""
 
-    group: Group
+    context: AgentContext
     bindings: Bindings
     candidates: Candidates
-    loop: asyncio.AbstractEventLoop
-    _: KW_ONLY
-    members: Callable[[], tuple[str, ...]]
-    rows: Callable[[], Collection[str]]
-    is_up: Callable[[str], bool]
 
     def __post_init__(self) -> None:
+        self.group = self.context.group
         self._up_at: dict[str, float] = {}
         self._leads_since: float | None = None
         self._task: asyncio.Task[None] | None = None
@@ -157,7 +153,7 @@ class FailoverPlacer:
             return
         self._again, self._again_at = NO_TIMER, float("inf")
         if not self._stopped and self.group.leads:
-            self._task = start_task(self.loop, self._pass(), name="placer")
+            self._task = start_task(self.context.loop, self._pass(), name="placer")
 
     def _plan_next(self, took_s: float, *, everything: bool) -> None:
         """Schedule the next pass if agents remain, backing off while passes make no progress."""
@@ -180,10 +176,10 @@ class FailoverPlacer:
         """Return the seconds to wait for newly connected hosts to join, or 0."""
         now = self.group.clock.monotonic()
         since = self._leads_since if self._leads_since is not None else now
-        rows = self.rows()
+        rows = self.candidates.agent_hosts.rows
         left_s = 0.0
-        for peer in self.members():
-            if peer not in rows and (peer == self.group.host_id or self.is_up(peer)):
+        for peer in self.context.members():
+            if peer not in rows and (peer == self.group.host_id or self.context.is_up(peer)):
                 came_at = max(since, self._up_at.get(peer, since))
                 left_s = max(left_s, came_at + JOIN_GRACE_S - now)
         return left_s

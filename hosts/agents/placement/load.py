@@ -13,18 +13,18 @@ import math
 import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import psutil
 
 from quorate.core import platform
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
+from quorate.core.clock import NO_TIMER
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.placement.host_views import STALE_S, Load
-from quorate.hosts.model.context import LoadSample, Probe, Send
+from quorate.hosts.model.context import AgentContext, LoadSample, Probe
 
 # --------------------------------------------------------------------------------------------------
 # Measures this host's load, and exchanges load reports with the other hosts.
@@ -52,19 +52,14 @@ class Report(NamedTuple):
 
 @dataclass(eq=False, repr=False)
 class LoadMeter:
-    """The load of all hosts. Reports go to `members()`. `on_notification()` signals any change."""
+    """The load of all hosts. Reports go to all members. `on_notification()` signals any change."""
 
-    host_id: str
-    _: KW_ONLY
-    clock: Clock
-    scheduler: Scheduler
-    send: Send
-    members: Callable[[], tuple[str, ...]]
+    context: AgentContext
     probe: Probe
     on_notification: Callable[[], object] = lambda: None
 
     def __post_init__(self) -> None:
-        self._now = self.clock.monotonic
+        self._now = self.context.group.clock.monotonic
         self._reports: dict[str, Report] = {}
         self._lag_s = 0.0
         self._sample_timer = NO_TIMER
@@ -78,7 +73,7 @@ class LoadMeter:
         if self._tell is NO_TIMER:
             self._measure(1.0)
             self._plan_check()
-            self._tell = self.scheduler.call_later(0.0, self._on_tell)
+            self._tell = self.context.group.scheduler.call_later(0.0, self._on_tell)
 
     def stop(self) -> None:
         self._sample_timer.cancel()
@@ -95,18 +90,18 @@ class LoadMeter:
             self._lag_s = max(late_s, self._lag_s * LAG_FADES)
             self._plan_check()
 
-        self._sample_timer = self.scheduler.call_later(LAG_CHECK_S, on_check)
+        self._sample_timer = self.context.group.scheduler.call_later(LAG_CHECK_S, on_check)
 
     def _measure(self, part: float) -> None:
         reading: LoadSample = self.probe()
-        former = self._reports.get(self.host_id)
+        former = self._reports.get(self.context.host_id)
         cpu = max(reading.cpu_machine, reading.cpu_process)
         if former is not None:
             cpu = former.load.cpu + part * (cpu - former.load.cpu)
         memory = reading.memory
         if former is not None:
             memory = former.load.memory + part * (memory - former.load.memory)
-        self._reports[self.host_id] = Report(
+        self._reports[self.context.host_id] = Report(
             Load(cpu, memory, self._lag_s),
             reading.memory_mb,
             reading.process_mb,
@@ -117,21 +112,21 @@ class LoadMeter:
     # --- reporting --------------------------------------------------------------------------------
 
     def _on_tell(self) -> None:
-        self._tell = self.scheduler.call_later(TELL_S, self._on_tell)
+        self._tell = self.context.group.scheduler.call_later(TELL_S, self._on_tell)
         self._measure(SMOOTHING)
         message = self.message()
-        members = self.members()
+        members = self.context.members()
         for peer in members:
-            if peer != self.host_id:
-                was_sent = self.send(peer, message, Lane.NORMAL)
+            if peer != self.context.host_id:
+                was_sent = self.context.send(peer, message, Lane.NORMAL)
                 self._counts["told" if was_sent else "not_told"] += 1
-        for gone in set(self._reports) - set(members) - {self.host_id}:
+        for gone in set(self._reports) - set(members) - {self.context.host_id}:
             del self._reports[gone]
         self.on_notification()
 
     def message(self) -> dict[str, Any]:
         """Return this host's report as a message."""
-        own = self._reports[self.host_id]
+        own = self._reports[self.context.host_id]
         return {
             "type": TYPE,
             "cpu": round(own.load.cpu * 1000),
@@ -149,7 +144,7 @@ class LoadMeter:
             raise ProtocolError(
                 f"{TYPE} of {peer!r}: {', '.join(FIELDS)} must be non-negative integers"
             )
-        if peer not in self.members():
+        if peer not in self.context.members():
             return
         cpu, memory, lag_ms, memory_mb, process_mb, cores = (int(value or 0) for value in values)
         load = Load(min(1.0, cpu / 1000), min(1.0, memory / 1000), lag_ms / 1000)
@@ -180,7 +175,7 @@ class LoadMeter:
         return {"memory_mb": float(math.floor(found.memory_mb)), "cpu": float(found.cores)}
 
     def statistics(self) -> dict[str, Any]:
-        own = self._reports.get(self.host_id)
+        own = self._reports.get(self.context.host_id)
         now = self._now()
         known = sum(1 for report in self._reports.values() if now - report.at_s < STALE_S)
         return {

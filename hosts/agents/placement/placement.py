@@ -6,7 +6,7 @@ places agents in a failover and rebalances them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.hosts.agents.placement.balancer import Balancer, MoveAgent
@@ -14,7 +14,7 @@ from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.failover import FailoverPlacer
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy
-from quorate.hosts.agents.placement.requirements import Requirements, demand
+from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model.context import LoadSample, Probe
 
 if TYPE_CHECKING:
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.hosts import AgentHosts
     from quorate.hosts.agents.placement.host_views import HostView
-    from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.start_spec import Spec
 
@@ -47,45 +46,17 @@ class Placement:
         context: AgentContext,
         bindings: Bindings,
         hosts: AgentHosts,
-        classes: Classes,
         *,
         move: MoveAgent,
         probe: Probe = nothing_measured,
     ) -> None:
         group = context.group
         clock, scheduler = group.clock, group.scheduler
-        self._classes = classes
         self._beats = 0
-        self.meter = LoadMeter(
-            context.host_id,
-            clock=clock,
-            scheduler=scheduler,
-            send=context.send,
-            members=context.members,
-            probe=probe,
-            on_notification=lambda: self.candidates.on_load(),
-        )
+        self.meter = LoadMeter(context, probe, lambda: self.candidates.on_load())
         self.occupancy = Occupancy(lambda: group.machine, clock=clock, scheduler=scheduler)
-        self.candidates = Candidates(
-            context.host_id,
-            machine=lambda: group.machine,
-            rows=lambda: hosts.rows,
-            version=lambda: hosts.changes,
-            occupancy=self.occupancy,
-            meter=self.meter,
-            is_up=context.is_up,
-            rtt_s=context.rtt_s,
-            clock=clock,
-        )
-        self.replacer = FailoverPlacer(
-            group,
-            bindings,
-            self.candidates,
-            context.loop,
-            members=context.members,
-            rows=lambda: hosts.rows,
-            is_up=context.is_up,
-        )
+        self.candidates = Candidates(context, hosts, self.occupancy, self.meter)
+        self.replacer = FailoverPlacer(context, bindings, self.candidates)
         self.replacer.on_unplaced = MissingClasses(context, hosts).on_unplaced
         self.balancer = Balancer(
             group, self.candidates, context.loop, move=move, is_quiet=lambda: self.replacer.idle
@@ -119,9 +90,6 @@ class Placement:
         self.occupancy.on_changes(changes)
         self.replacer.on_changes(changes)
 
-    def on_leases_gone(self) -> None:
-        self.replacer.check()
-
     def on_hosts(self) -> None:
         self.replacer.check()
 
@@ -141,22 +109,6 @@ class Placement:
         self.meter.on_message(peer, message)
 
     # --- calls from `start` -----------------------------------------------------------------------
-
-    def demand(
-        self,
-        kind: str,
-        version: int,
-        resources: Mapping[str, float] | None,
-        hints: Mapping[str, Any] | None,
-        needs: Mapping[str, str] | None,
-    ) -> dict[str, Any]:
-        """Validate the placement options of `start`, and encode them. Raises `UsageError`."""
-        known = self._classes.get(kind)
-        memory_mb = None if known is None else known.cls.memory_mb
-        made = demand(
-            kind, version, memory_mb=memory_mb, resources=resources, hints=hints, needs=needs
-        )
-        return made.to_plain()
 
     def choose(self, name: str, spec: Spec) -> HostView:
         """Choose the host for a new agent, and count it there. Raises `ClusterAtCapacity`."""

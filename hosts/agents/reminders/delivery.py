@@ -128,23 +128,19 @@ class Deliveries:
 
     def _follow_bindings(self, changes: Iterable[Change], namespace: str) -> None:
         """Drop the work of agents that left, and load what arrivals have in `namespace`."""
-        self._drop_strangers(changes)
-        came = [
-            name
-            for name, record, why in changes
-            if why != "updated" and record is not None and self._this_host.placed_here(record)
-        ]
+        came = [record.name for record, why in self._keep_local(changes) if why != "updated"]
         if came and self._group.machine.kv_range(ns=namespace, limit=1):
             self._load_again(came)
 
-    def _drop_strangers(self, changes: Iterable[Change]) -> None:
-        """Drop the work of agents that are no longer on this host."""
-        schedule = self.schedule
-        if not schedule:
-            return
-        for name, record, _ in changes:
-            if name in schedule and (record is None or not self._this_host.placed_here(record)):
-                schedule.drop(name)
+    def _keep_local(self, changes: Iterable[Change]) -> list[tuple[AgentRecord, str]]:
+        """Drop the work of agents that left this host, and return the others' changes."""
+        local: list[tuple[AgentRecord, str]] = []
+        for name, record, why in changes:
+            if record is not None and self._this_host.placed_here(record):
+                local.append((record, why))
+            elif name in self.schedule:
+                self.schedule.drop(name)
+        return local
 
     def _load_again(self, names: Iterable[str]) -> None:
         taken, changed = set(self._group.machine.agent_taken), self._changed

@@ -9,10 +9,10 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine.limits import REMINDER_BYTES_MAX, REMINDER_ID_BYTES_MAX
 from quorate.core.machine.records import Reminder
+from quorate.hosts.model.envelope import encode_within
 
 EVERY_MIN_S: Final = 0.1
 """The shortest period, because each firing costs a Raft command."""
@@ -81,18 +81,8 @@ def check_id(id_: object) -> str:
 
 def encode_data(id_: str, data: object) -> bytes:
     """Encode a reminder's data. Raises `UsageError`, `LimitExceeded`."""
-    if data is None:
-        return b""
-    try:
-        encoded = codec.encode_value(data)
-    except UsageError as error:
-        raise UsageError(f"data= of reminder {id_!r} cannot be encoded: {error}") from error
-    if len(encoded) > REMINDER_BYTES_MAX:
-        raise LimitExceeded(
-            f"data= of reminder {id_!r} has {len(encoded)} bytes; the limit is "
-            f"{REMINDER_BYTES_MAX}: keep it in self.state"
-        )
-    return encoded
+    what, advice = f"data= of reminder {id_!r}", ": keep it in self.state"
+    return b"" if data is None else encode_within(data, what, REMINDER_BYTES_MAX, advice)
 
 
 def stands_already(present: Reminder, wanted: Plan, data: bytes, *, at: bool) -> bool:

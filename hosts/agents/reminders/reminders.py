@@ -149,13 +149,7 @@ class Reminders(Deliveries):
 
     def on_applied(self, changes: Iterable[Change]) -> None:
         """Handle the binding changes of an applied log entry."""
-        self._drop_strangers(changes)
-        placed_here = self._this_host.placed_here
-        mine = [
-            name
-            for name, record, _ in changes
-            if record is not None and record.reminders and placed_here(record)
-        ]
+        mine = [record.name for record, _ in self._keep_local(changes) if record.reminders]
         if mine:
             self._load_again(mine)
 

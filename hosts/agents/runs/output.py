@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import commands
-from quorate.core.tasks import shield, start_task
+from quorate.core.tasks import retrieve_error, shield, start_task
 from quorate.hosts.agents.runs.rows import (
     OWN,
     PIECES,
@@ -116,7 +116,7 @@ class RunOutput:
         self._waiting_bytes += _size_bytes(piece)
         if self._writer is None or self._writer.done():
             self._writer = start_task(asyncio.get_running_loop(), self._write_on())
-            self._writer.add_done_callback(_heard)
+            self._writer.add_done_callback(retrieve_error)
 
     async def add(self, step: str, piece: bytes) -> None:
         """Queue an item. Raises `LimitExceeded`, `Fenced`."""
@@ -148,7 +148,7 @@ class RunOutput:
         while self._kept < wanted:
             if self._write is None or self._write.done():
                 self._write = start_task(asyncio.get_running_loop(), self._write_row())
-                self._write.add_done_callback(_heard)
+                self._write.add_done_callback(retrieve_error)
             await shield(self._write)  # a row that was begun is never left in doubt
 
     async def _write_on(self) -> None:
@@ -251,12 +251,6 @@ class EventChannel(RunOutput):
         """From the body: queue an item, unless an execution has added one under this name."""
         if name not in self._speakers and not self._is_stopped:
             self._context.copy().run(self._queue, name, piece)
-
-
-def _heard(task: asyncio.Task[None]) -> None:
-    """Mark an error as retrieved. The step gets the same error when it waits for its items."""
-    if not task.cancelled():
-        task.exception()
 
 
 class StepOutput:

@@ -1,12 +1,12 @@
-"""`LocalPages` for listings whose pages can take too long for one iteration of the event loop."""
+"""Reads pages that can take too long for one iteration of the event loop."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Generator
 from typing import TypeVar
 
-from quorate.core.pagination import LocalPages, Page
+from quorate.core.pagination import Page
 
 T = TypeVar("T")
 Slices = Generator[None, None, Page[T]]
@@ -30,22 +30,3 @@ async def read_in_slices(slices: Slices[T]) -> Page[T]:
             await asyncio.sleep(0)
     except StopIteration as end:
         return end.value
-
-
-class SlicedPages(LocalPages[T]):
-    """Reads its own rows at once, and the pages that are awaited or iterated in slices."""
-
-    def __init__(
-        self,
-        read: Callable[[str], Slices[T]],
-        read_async: Callable[[str], Awaitable[Page[T]]],
-        catch_up: Callable[[], Awaitable[object]],
-        after: str,
-    ) -> None:
-        super().__init__(lambda cursor: read_at_once(read(cursor)), catch_up, after)
-        self._read_async = read_async
-
-    async def _page(self, after: str) -> Page[T]:
-        if after == self._from:
-            await self._catch_up()
-        return await self._read_async(after)

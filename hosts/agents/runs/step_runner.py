@@ -18,6 +18,7 @@ from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import Cancelled, Fenced, QuorateError, Timeout, Unavailable
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure
+from quorate.core.tasks import resolve
 from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
@@ -419,9 +420,9 @@ class StepRunner:
             if not in_doubt:  # it counts as running only once its turn has begun
                 await _stoppable(job, task.cancel, self._wait_at_gate(job))
             ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
-            message = activation.post(work, label=f"step {name}", done=partial(_tell, ended))
+            message = activation.post(work, label=f"step {name}", done=partial(resolve, ended))
             if not in_doubt:
-                job.stop = partial(_tell, ended, None)  # its turn will do nothing
+                job.stop = partial(resolve, ended, None)  # its turn will do nothing
             error, job.stop = await ended, None
             if error is None and (row := self._journal.reload_step(name)) is not None:
                 return row
@@ -490,8 +491,3 @@ def with_traceback(error: QuorateError) -> list[Any]:
     if "traceback" not in parts[3] and error.__traceback__ is not None:
         parts[3]["traceback"] = writable(shortened_trace(trace_of(error)))
     return parts
-
-
-def _tell(ended: asyncio.Future[BaseException | None], error: BaseException | None) -> None:
-    if not ended.done():
-        ended.set_result(error)

@@ -116,9 +116,7 @@ async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /)
     assert "x" in harness.a.live and harness.a.problems == []
 
 
-async def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried(
-    harness: FakeCluster, /
-) -> None:
+async def test_an_agent_that_breaks_too_often_is_failed(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
     Fragile.breaks = 100
     harness.a.bring_up("x")
@@ -129,11 +127,6 @@ async def test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried(
     assert "will not be restarted: ValueError: a leg came off" in harness.a.problems[0]
     with pytest.raises(StartFailed):
         harness.a.bring_up("x")
-    Fragile.breaks = 0
-    await harness.a.parts.restarts.retry("x")
-    harness.a.bring_up("x")
-    await harness.settle()
-    assert "x" in harness.a.live and harness.a.live["x"].brought_up.done()
 
 
 @pytest.mark.parametrize(
@@ -266,4 +259,4 @@ def test_a_restart_without_another_epoch_is_found(monkeypatch: pytest.MonkeyPatc
 def test_endless_restarts_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.hosts.agents.reminders.fake_cluster.Restarts", NoLimit)
     with pytest.raises(AssertionError):
-        run_test(test_an_agent_that_breaks_too_often_is_failed_until_it_is_retried)
+        run_test(test_an_agent_that_breaks_too_often_is_failed)

@@ -71,14 +71,14 @@ def _equip(engine: MiniEngine, ownership: type[Ownership]) -> None:
     def on_entry(changes: list[Any], downs: list[Any]) -> None:
         gone = [lease for lease, ttl_ms, _ in engine.group.machine.lease_changes if ttl_ms == 0]
         if gone:
-            made.on_leases_gone(gone)
+            made.leases.granted.on_gone(gone)
 
     engine.listeners.append(on_entry)
     heard = engine.host.hear_of
 
     def hear_of(leader: str | None) -> None:
         heard(leader)
-        made.on_leader()
+        made.leases.granted.on_leader()
 
     engine.host.hear_of = hear_of  # type: ignore[method-assign]
 

@@ -169,7 +169,7 @@ async def test_a_host_that_leaves_in_good_order_takes_what_its_sessions_own_with
     harness: OwnershipCluster, /
 ) -> None:
     await harness.owned(Plain, "cart", session(), "c")
-    await harness.ownership("c").leave(1.0)
+    await harness.ownership("c").leases.leave(1.0)
     await harness.settle()
     assert not harness.lives("cart")
     with pytest.raises(OwnerDead):

@@ -13,12 +13,10 @@ from quorate.core.errors import NotCommitted
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, AgentHosts, HostRow, row_value
-from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.placement import requirements
 from quorate.hosts.agents.placement.placement import Placement
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import LoadSample
 from quorate.hosts.model.start_spec import Spec
 from tests.core.group.fake_group import HOP_S, MiniGroup, MiniHost
@@ -55,7 +53,6 @@ class Site:
             me,
             self.bindings,
             self.hosts,
-            Classes(AgentBaseTypes(Agent, AgentProxy)),
             move=harness.move,
             probe=lambda: self.reading,
         )
@@ -70,7 +67,7 @@ class Site:
         gone = [lease for lease, ttl_ms, _ in machine.lease_changes if ttl_ms == 0]
         if gone:
             self.hosts.on_leases_gone(gone)
-            self.placement.on_leases_gone()
+            self.placement.on_hosts()
         if machine.agent_changes:
             self.placement.on_applied(list(machine.agent_changes))
         if self.hosts.refresh():
@@ -148,7 +145,7 @@ class PlacementCluster:
 
         async def one(name: str) -> None:
             given = {"resources": None, "hints": None, "needs": None, **needs}
-            demand = site.placement.demand("shop", 1, **given)
+            demand = requirements.demand("shop", 1, memory_mb=None, **given).to_plain()
             until = site.group.time.now_ms() / 1000 + within if within else 0.0
             spec = Spec(demand=demand, place_until=until)
             if within:

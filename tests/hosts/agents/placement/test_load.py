@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -92,14 +93,13 @@ async def test_memory_and_cores_of_the_machine_are_what_there_is_unless_the_host
 async def test_the_meter_forgets_who_is_no_member_and_hears_nobody_else() -> None:
     loop = asyncio.get_running_loop()
     members = ["a", "b"]
-    meter = LoadMeter(
-        "a",
-        clock=LoopClock(loop),
-        scheduler=loop,
+    context = SimpleNamespace(
+        host_id="a",
+        group=SimpleNamespace(clock=LoopClock(loop), scheduler=loop),
         send=lambda peer, message, lane: False,
         members=lambda: tuple(members),
-        probe=lambda: IDLE,
     )
+    meter = LoadMeter(context, lambda: IDLE)
     meter.start()
     message = meter.message()
     meter.on_message("b", message)
@@ -116,14 +116,13 @@ async def test_the_meter_forgets_who_is_no_member_and_hears_nobody_else() -> Non
 @pytest.mark.runner(run=run_virtual)
 async def test_a_loop_that_is_late_is_seen_and_soon_forgotten() -> None:
     loop: Any = asyncio.get_running_loop()
-    meter = LoadMeter(
-        "a",
-        clock=LoopClock(loop),
-        scheduler=loop,
+    context = SimpleNamespace(
+        host_id="a",
+        group=SimpleNamespace(clock=LoopClock(loop), scheduler=loop),
         send=lambda peer, message, lane: True,
         members=lambda: ("a",),
-        probe=lambda: IDLE,
     )
+    meter = LoadMeter(context, lambda: IDLE)
     meter.start()
 
     def hog() -> None:
