@@ -32,7 +32,7 @@ def dump(event: Event) -> str:
     body: dict[str, Any] = {"type": event.type, "process": event.process, "time": event.time}
     for name in ("f", "key", "value", "witness", "dot", "level", "session", "host", "error"):
         value = getattr(event, name)
-        if value not in (None, ""):
+        if value is not None and (value != "" or name not in TEXTS):
             body[name] = value
     for name, vector in (("versions", event.versions), ("shown", event.shown)):
         if vector is not None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, Unpack
 
+from quorate.core.error_logging import log
 from quorate.core.errors import (
     LeaseExpired,
     NotLeader,
@@ -106,7 +107,10 @@ class Lease(PublicApi):
         """Notify the listeners. `Leases` calls this once."""
         listeners, self._listeners = self._listeners, {}
         for listener in listeners:
-            listener(self._hold.lost)
+            try:
+                listener(self._hold.lost)
+            except Exception:  # the caller applies the Raft log, or renews the other leases
+                log.exception("a listener of lease %s failed", self.id)
 
     async def revoke(self, **change: Unpack[WriteKeywords]) -> None:
         """End the lease and remove everything attached to it. Revoking an ended lease is not an

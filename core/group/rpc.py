@@ -344,15 +344,18 @@ class PeerRpc:
             message["ok"] = answer
         if peer == self.host_id:
             self._on_response(peer, message)
-            return
+        else:
+            self._send_response(peer, message, self.clock.monotonic() + UNSENT_KEPT_S)
+
+    def _send_response(self, peer: str, message: dict[str, Any], until: float) -> None:
         try:
             left = self.send(peer, message)
         except LimitExceeded as error:
             text = f"the answer of host {self.host_id!r} is too long: {error}"
-            message = {"type": "res", "id": id_, "error": ["unknown", text]}
+            message = {"type": "res", "id": message["id"], "error": ["unknown", text]}
             left = self.send(peer, message)
         if not left:
-            self._send_later(peer, message, self.clock.monotonic() + UNSENT_KEPT_S)
+            self._send_later(peer, message, until)
 
     def _send_later(self, peer: str, message: dict[str, Any], until: float) -> None:
         now = self.clock.monotonic()
@@ -364,8 +367,7 @@ class PeerRpc:
     def answer_again(self, peer: str, message: dict[str, Any], until: float) -> None:
         """Retry a response that could not be sent."""
         self._unsent -= 1
-        if not self.send(peer, message):
-            self._send_later(peer, message, until)
+        self._send_response(peer, message, until)
 
     def _on_response(self, peer: str, message: dict[str, Any]) -> None:
         id_ = message.get("id")

@@ -155,4 +155,4 @@ def _finite(text: str) -> float:
 
 
 def _no_constant(name: str) -> Any:
-    raise UsageError(f'{name} is not JSON: write {{"$float": "{name.lower()}"}}')
+    raise UsageError(f'{name} is not JSON: write {{"$float": "{float(name)}"}}')

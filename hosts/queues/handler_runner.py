@@ -138,8 +138,8 @@ class Worker:
         self._home, self._limits, self._workers = home, limits, home.jobs.workers
         self._loop = asyncio.get_running_loop()
         self._failures = home.transport.failures
-        self._last_errors: dict[Job[Any], Cause] = {}
-        """The errors of last attempts, until their reports are confirmed."""
+        self._last_errors: dict[tuple[str, int], Cause] = {}
+        """The errors of last attempts by job ID and token, until their reports are confirmed."""
         self._is_stopping = False
         self._idle: dict[asyncio.Task[Any], None] = {}
         """Slots without a job. A stop cancels them at once."""
@@ -210,7 +210,7 @@ class Worker:
                 except BaseException:
                     place.leave()
                     raise
-                if job in self._last_errors:
+                if self._last_errors and (job.id, job.token) in self._last_errors:
                     await self._log_last_attempt(job, reported)
         except asyncio.CancelledError:
             if not self._is_stopping:
@@ -229,7 +229,7 @@ class Worker:
         except QuorateError as error:
             is_dead = not isinstance(error, NotFound)
         finally:
-            cause = self._last_errors.pop(job)
+            cause = self._last_errors.pop((job.id, job.token))
             self._failures.job_failed(home.name, job.id, cause, is_dead=is_dead)
 
     async def _outlast(
@@ -276,7 +276,7 @@ class Worker:
                     transport.error_log, what, partial(transport.large.upload, result)
                 )
         except UsageError as error:
-            self._last_errors[job] = error
+            self._last_errors[job.id, job.token] = error
             return "give up", _text(error)
 
     @contextmanager
@@ -333,7 +333,7 @@ class Worker:
         if verdict[0] in ("fail", "give up") and not threads:
             cause = (None if work.cancelled() else work.exception()) or verdict[1]
             if verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1:
-                self._last_errors[job] = cause
+                self._last_errors[job.id, job.token] = cause
             else:
                 self._failures.job_failed(self._home.name, job.id, cause, is_dead=False)
         return verdict, threads

@@ -30,7 +30,8 @@ from quorate.consistency.events.strong import NewEvent
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
-from quorate.hosts.agents.state.keys import STORE, base36
+from quorate.core.group.subscriptions import Subscription
+from quorate.hosts.agents.state.keys import NAMESPACE, STORE, base36
 from quorate.hosts.agents.state.options import WriteSpec, parse_write
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateReads
@@ -279,6 +280,10 @@ class StrongRecords:
 
     def length(self) -> int:
         return self._head()[0]
+
+    def changes(self) -> Subscription:
+        """Subscribe to the next append that this host applies."""
+        return self._storage.group.subscriptions.under("kv", self._keys.head, NAMESPACE)
 
     def _head(self) -> tuple[int, int]:
         head = self._value(self._keys.head)

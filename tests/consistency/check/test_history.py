@@ -228,3 +228,8 @@ def test_an_unknown_bar_has_no_end() -> None:
             [["append", "x", 1], ["r", "y", [2]]], key=None),
     )  # fmt: skip
     assert "\n".join(timeline(recorded)) == UNKNOWN
+
+
+def test_an_empty_key_and_value_survive_a_file():
+    event = Event(type="invoke", process="a", time=1, f="write", key="", value="")
+    assert list(read([dump(event)], [])) == [event]

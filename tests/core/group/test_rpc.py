@@ -10,6 +10,7 @@ import pytest
 from quorate.bench.guard.virtual_loop import LoopClock
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.core.errors import (
+    LimitExceeded,
     NotCommitted,
     OutcomeUnknown,
     Stopped,
@@ -209,3 +210,19 @@ def test_a_late_copy_of_a_question_is_not_carried_out_again() -> None:
     ask(1, 1, "c")
     assert done == [[1, 1], [1, 2], [2, 1], [2, 2], [1, 1]]
     assert requests.statistics()["repeated_total"] == 4
+
+
+async def test_an_answer_that_proves_too_long_when_it_is_sent_again_becomes_an_error():
+    pair, attempts = Pair(), []
+    send = pair.b.send
+
+    def busy_at_first(peer, message):
+        attempts.append(message)
+        if len(attempts) == 2:
+            raise LimitExceeded("40 MiB")
+        return len(attempts) > 1 and send(peer, message)
+
+    pair.b.send = busy_at_first
+    pair.b.handle("large", lambda peer, args, reply: reply("x"))
+    with pytest.raises(OutcomeUnknown, match="too long"):
+        await pair.a.ask("b", "large", [], 60)

@@ -47,6 +47,7 @@ def test_values_without_a_json_form_are_shown_but_not_accepted() -> None:
         ("{", "not JSON"),
         ('{"a": 1, "a": 2}', "repeats a key"),
         ("NaN", "is not JSON"),
+        ("-Infinity", '"-inf"'),
         ("[" * 100_000, "nested too deep"),
         ('{"$bytes": "*"}', "not readable"),
         ('{"$bytes": 7}', "not readable"),

@@ -204,3 +204,17 @@ async def test_open_runs_are_listed_together_and_a_failing_step_shows_its_traceb
         assert statuses == {"failing": "running", "hanging": "running", "misspelt": "waiting"}
         text = run_timeline.show(await host.runs.get("failing").timeline())
         assert "step charge:\nTraceback" in text
+
+
+async def test_the_last_failure_of_a_large_job_is_logged_with_its_error(failures):
+    async def handle(value):
+        raise ValueError("no such order")
+
+    async with VirtualCluster.local(1) as cluster:
+        queue = cluster.hosts["a"].queue("q", retry=1)
+        worker = asyncio.create_task(queue.work(handle))
+        await queue.put(b"x" * 2_000_000)
+        await sleep(10)
+        worker.cancel()
+    (text,) = failures()
+    assert "dead-lettered: ValueError" in text

@@ -189,3 +189,13 @@ async def test_a_host_that_stops_ends_its_block_before_another_gets_the_lock(a, 
     async with a.lock("door"):
         assert block.done() and isinstance(block.exception(), quorate.LockLost)
     await stopping
+
+
+@scenario
+async def test_a_listener_that_raises_harms_no_other_listener_or_lease(a):
+    lease, other, reasons = await a.leases.grant(5), await a.leases.grant(5), []
+    lease.when_lost(lambda reason: 1 / 0)
+    lease.when_lost(reasons.append)
+    await a.runtime.group.propose(commands.lease_revoke(lease.id), 32, 5)
+    await pause(10)
+    assert (a.state, len(reasons), other.lost) == ("running", 1, "")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -150,3 +151,16 @@ async def test_names_of_logs_are_looked_at(harness: StateCluster) -> None:
     for wrong in ("", "~log", "a\0b", "x" * 200):
         with pytest.raises(UsageError):
             agent.state.events(wrong)
+
+
+@pytest.mark.parametrize("consistency", ["eventual", "strong"])
+async def test_an_idle_watcher_gets_the_next_event(harness: StateCluster, consistency) -> None:
+    agent = await harness.agent()
+    log = agent.state.events("log")
+    watch = log.watch(0)
+    waiting = asyncio.ensure_future(anext(watch))
+    assert not (await asyncio.wait([waiting], timeout=0.1))[0]
+    async with agent.turn():
+        await log.append("late", consistency=consistency)
+    assert (await asyncio.wait_for(waiting, 30)).value == "late"
+    await watch.aclose()
