@@ -206,7 +206,7 @@ class CommandVersions:
         """Mark batches with at least this version from now on. All members must support it."""
         if version > self._batch_version:
             self._batch_version = version
-            self._group.submitter.use_encoder(partial(commands.encode_batch, version=version))
+            self._group.submitter.encode = partial(commands.encode_batch, version=version)
 
 
 def _supported(about: PeerMetadata) -> int:

@@ -4,7 +4,7 @@
 machine's failure codes are in `results.FAILURES`. Tests check that every enum value has a row.
 
 Unanswered commands are resent under the same (session, sequence), so several copies of a command
-can be in flight. A refusal, and `Rule.certain`, applies to one copy only. The whole call is
+can be in flight. A refusal is certain, but applies to one copy only. The whole call is
 `not_applied` only when no copy has an unknown outcome.
 """
 
@@ -33,45 +33,30 @@ from quorate.core.errors import (
 )
 
 
-class Resend(Enum):
-    """What the proposer does with a command after a copy was refused."""
-
-    AT_ONCE = "resend immediately to the current leader"
-    ON_LEADER = "resend when a leader is known"
-    LATER = "resend after a short backoff"
-    NEVER = "fail the call"
-
-
 @dataclass(frozen=True, slots=True)
 class Rule:
     """The handling of one kind of refusal."""
 
     error: type[QuorateError]
-    certain: bool
-    """This copy of the command is certainly not applied, now or later."""
-    retry: Resend
+    is_resent: bool
+    """Whether the command is sent again after a backoff. Otherwise the call fails."""
     text: str
 
 
 REFUSALS: Mapping[str, Rule] = {
-    "NO_LEADER": Rule(NoLeader, True, Resend.ON_LEADER, "no leader is known"),
-    "NOT_LEADER": Rule(
-        NotLeader, True, Resend.LATER, "the host that received the request is not the leader"
-    ),
-    "QUEUE_FULL": Rule(Overloaded, True, Resend.LATER, "the leader's command queue is full"),
-    "TOO_LARGE": Rule(LimitExceeded, True, Resend.NEVER, "the command is over the leader's limit"),
+    "NO_LEADER": Rule(NoLeader, True, "no leader is known"),
+    "NOT_LEADER": Rule(NotLeader, True, "the host that received the request is not the leader"),
+    "QUEUE_FULL": Rule(Overloaded, True, "the leader's command queue is full"),
+    "TOO_LARGE": Rule(LimitExceeded, False, "the command is over the leader's limit"),
     "STORAGE_FULL": Rule(
         StorageFull,
-        True,
-        Resend.NEVER,
+        False,
         "the leader's disk is full; writes resume when space returns",
     ),
-    "TRANSFERRING": Rule(NotLeader, True, Resend.LATER, "the leadership is being handed over"),
-    "REMOVED": Rule(
-        RemovedFromCluster, True, Resend.NEVER, "this host is no longer a member of the cluster"
-    ),
-    "STOPPED": Rule(Stopped, True, Resend.NEVER, "the host is stopped or stopping"),
-    "DENIED": Rule(NotCommitted, True, Resend.NEVER, "the leader denied the command"),
+    "TRANSFERRING": Rule(NotLeader, True, "the leadership is being handed over"),
+    "REMOVED": Rule(RemovedFromCluster, False, "this host is no longer a member of the cluster"),
+    "STOPPED": Rule(Stopped, False, "the host is stopped or stopping"),
+    "DENIED": Rule(NotCommitted, False, "the leader denied the command"),
 }
 """By `raft.reject_reasons.Refusal` name."""
 
@@ -92,7 +77,6 @@ class Failure(Enum):
     STOP_UNSENT = "the host stopped before the command left it"
     STOP_SENT = "the host stopped while the command was in flight"
     REMOVED_UNSENT = "this host was removed from the cluster: use a member, or add this host again"
-    REMOVED_SENT = "the host was removed while the command was in flight"
     SESSION_LOST_SENT = "the group dropped the session while the command was in flight"
     FAILED_UNSENT = "the host took itself out of service before the command left it"
     FAILED_SENT = "the host took itself out of service while the command was in flight"
@@ -109,7 +93,6 @@ ENDINGS: Mapping[Failure, type[QuorateError]] = {
     Failure.STOP_UNSENT: Stopped,
     Failure.STOP_SENT: OutcomeUnknown,
     Failure.REMOVED_UNSENT: RemovedFromCluster,
-    Failure.REMOVED_SENT: OutcomeUnknown,
     Failure.SESSION_LOST_SENT: SessionExpired,
     Failure.FAILED_UNSENT: Stopped,
     Failure.FAILED_SENT: OutcomeUnknown,
@@ -135,12 +118,8 @@ def ending_error(
     ending: Failure, *, leader: str | None = None, what: str = "", detail: str = ""
 ) -> QuorateError:
     """Return the error for a call that ended on this host."""
-    text = _join(what, ending.value)
+    text = f"{what}: {ending.value}" if what else ending.value
     return _make(ENDINGS[ending], f"{text} ({detail})" if detail else text, leader)
-
-
-def _join(what: str, text: str) -> str:
-    return f"{what}: {text}" if what else text
 
 
 def _make(kind: type[QuorateError], text: str, leader: str | None) -> QuorateError:

@@ -368,7 +368,7 @@ class Group:
     def on_quorum(self, reachable: bool) -> None:
         """Record whether this host reaches a majority of the voters, or a leader that does."""
         self.quorum_reachable = reachable
-        self.submitter.set_quorum_reachable(reachable)
+        self.submitter.proposer.quorum_reachable = reachable
         self.reads.quorum_reachable = reachable
 
     def on_peer_down(self, peer: str) -> None:

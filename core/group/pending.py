@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any, Protocol
 
 from quorate.core.errors import LimitExceeded, QuorateError
@@ -113,12 +113,4 @@ class Counters:
 
     def totals(self) -> dict[str, object]:
         """Return the counters by name, for statistics."""
-        return {
-            "submitted_total": self.submitted,
-            "answered_total": self.answered,
-            "batches_total": self.batches,
-            "resent_total": self.resent,
-            "refused_total": self.refused,
-            "ended_without_answer_total": self.ended_without_answer,
-            "sessions_total": self.sessions,
-        }
+        return {f"{name}_total": count for name, count in asdict(self).items()}

@@ -27,7 +27,7 @@ from typing import Any
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.admission import WriteBacklog, flow_of, ticket_of
-from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
+from quorate.core.group.failure_rules import Failure, ending_error, refusal_error, row_of
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
     Batch,
@@ -387,18 +387,17 @@ class Proposer:
         for pending in batch.members:
             if self.inflight.get(pending.sequence) is not pending:
                 continue
-            if row.certain and pending.copies > 0:
+            if pending.copies > 0:
                 pending.copies -= 1
             pending.refused = row
-            if row.retry is not Resend.NEVER or pending is self.session.opening:
+            if row.is_resent or pending is self.session.opening:
                 self.again[pending.sequence] = pending
             elif pending.copies == 0:
                 self._forget(pending)
                 self.counters.ended_without_answer += 1
                 ended.append((pending, refusal_error(refusal, leader=self.leader)))
-        if row.retry in (Resend.LATER, Resend.NEVER, Resend.ON_LEADER):
-            self.backoffs += 1
-            self.hold_until = now + backoff_s(self.backoffs, BACKOFF_FIRST_S, BACKOFF_MAX_S)
+        self.backoffs += 1
+        self.hold_until = now + backoff_s(self.backoffs, BACKOFF_FIRST_S, BACKOFF_MAX_S)
         return ended
 
     def on_leader(self, leader: str | None, now: float) -> None:

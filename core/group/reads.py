@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.group.failure_rules import Failure, Resend, ending_error, refusal_error, row_of
+from quorate.core.group.failure_rules import Failure, ending_error, refusal_error, row_of
 from quorate.core.histogram import Histogram
 
 ROUNDS_MAX = 4
@@ -186,7 +186,7 @@ class Reads:
         self._plan_flush()
 
     def _on_refused(self, round_: _Round, refusal: Any) -> None:
-        if row_of(refusal).retry is Resend.NEVER:
+        if not row_of(refusal).is_resent:
             for read in list(round_.members):
                 self._leave(read)
                 self._end(read, refusal_error(refusal, leader=self._leader))

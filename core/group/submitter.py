@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Protocol
 
 from quorate.core.clock import Clock, Scheduler
@@ -22,7 +24,6 @@ from quorate.core.group.pending import (
     Ended,
     Pending,
     ProposerLimits,
-    Waiter,
 )
 from quorate.core.group.proposer import Proposer
 from quorate.core.histogram import Histogram
@@ -66,17 +67,13 @@ class Submitter:
             self.limits or ProposerLimits(),
             self.new_session_id,
             self.open_command,
-            make_waiter=_NullWaiter,
+            make_waiter=Future,  # unlike asyncio's, it logs no error that nobody has read
             no_leader_since=self.clock.monotonic(),
         )
         self._flush_planned = False
         self.latency = Histogram()
         """The time from a call to its result, taken from the oldest command of each entry."""
         self.deadlines.watch(self)
-
-    def use_encoder(self, encode: EncodeBatch) -> None:
-        """Encode batches with `encode` from now on."""
-        self.encode = encode
 
     async def call(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Applied:
         """Apply `command` once, and return (index, term, result).
@@ -154,15 +151,10 @@ class Submitter:
         self.proposer.resend_all()
         self._plan_flush()
 
-    def set_quorum_reachable(self, reachable: bool) -> None:
-        self.proposer.quorum_reachable = reachable
-
     # --- time ------------------------------------------------------------------------------------
 
     def on_deadline(self, pending: Pending, now: float) -> None:
-        error = self.proposer.on_deadline(pending)
-        if not pending.waiter.done():
-            pending.waiter.set_exception(error)
+        self._end([(pending, self.proposer.on_deadline(pending))])
 
     def on_sweep(self, now: float) -> bool:
         self.proposer.storage_full = self.storage_full()
@@ -187,7 +179,7 @@ class Submitter:
         batches, late = self.proposer.take(now)
         for batch in batches:
             data = self.encode(batch.session, batch.ack_low, batch.commands())
-            self.driver.submit(data, _RefusalCallback(self, batch))
+            self.driver.submit(data, partial(self.on_refused, batch))
         if late:
             self._end(late)
 
@@ -217,32 +209,3 @@ class Submitter:
 
     def statistics(self) -> dict[str, object]:
         return self.proposer.statistics()
-
-
-class _RefusalCallback:
-    """The refusal callback of one batch; cheaper than a closure and readable in a debugger."""
-
-    __slots__ = ("_batch", "_submitter")
-
-    def __init__(self, submitter: Submitter, batch: Batch) -> None:
-        self._submitter = submitter
-        self._batch = batch
-
-    def __call__(self, refusal: Any) -> None:
-        self._submitter.on_refused(self._batch, refusal)
-
-
-class _NullWaiter:
-    """A dummy waiter for the commands that the proposer creates itself."""
-
-    def done(self) -> bool:
-        return True
-
-    def set_result(self, result: Any, /) -> None:
-        return None
-
-    def set_exception(self, exception: Any, /) -> None:
-        return None
-
-
-_: type[Waiter] = _NullWaiter

@@ -17,7 +17,7 @@ from quorate.core.group.subscriptions import Subscription, Subscriptions
 from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
-from quorate.core.machine.watches import Space, WatchFilter
+from quorate.core.machine.watches import Space
 from quorate.core.public_api import PublicApi
 from quorate.core.typed import TypeForm, V
 from quorate.core.value_checks import check_text
@@ -129,7 +129,7 @@ class Watch(PublicApi, Generic[V]):
         self._group = group
         self._first = self._next
         namespace = namespace if space == "kv" else None
-        self._filter = WatchFilter(space, namespace, prefix=prefix)
+        self._kinds, self._namespace, self._prefix = f"{space}.", namespace, prefix
         self._subscribe = lambda: group.subscriptions.under(space, prefix, namespace)
         self._recent = group.subscriptions.track(self, (space, namespace), prefix)
 
@@ -197,13 +197,16 @@ class Watch(PublicApi, Generic[V]):
                 ]
                 self._at, self._next = 0, max(self._next, notification.following)
 
+    def _matches(self, event: records.Event) -> bool:
+        return event.kind.startswith(self._kinds) and self._namespace in (None, event.ns)
+
     def _read_page(self) -> int:
         """Load the matching events of one page, and return the cost of delivering them."""
-        machine, first, matches = self._group.machine, self._next, self._filter.matches
+        machine, first, matches = self._group.machine, self._next, self._matches
         if first < machine.events_oldest_revision:
             first = self._recent.skip_unchanged(first, machine.revision + 1)
         page = self._group.history.page(machine, first)
-        events = page.under(self._filter.prefix or "")
+        events = page.under(self._prefix)
         self._page = self._page[self._at :]  # not empty if another task reads this watch too
         self._page += [event for event in events if event.revision >= first and matches(event)]
         self._at, self._next = 0, page.following

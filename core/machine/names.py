@@ -7,18 +7,15 @@ lease removes only the names still attached to it.
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any
 
 from quorate.core import codec
 from quorate.core.machine import lease_attachments
 from quorate.core.machine.lease_attachments import Attachments
-from quorate.core.machine.limits import NAMES_PAGE_RECORDS
 from quorate.core.machine.name_index import NameIndex
-from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.records import Registration
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_FOUND, Result, failed
-from quorate.core.machine.store import NAMES, prefix_stop
+from quorate.core.machine.store import NAMES
 from quorate.core.machine.write_batch import WriteBatch
 
 
@@ -125,28 +122,8 @@ class Names:
 
     def find(self, prefix: str, pattern: str | None, limit: int, after: str) -> list[Registration]:
         """Return the registrations after `after` that start with `prefix` and match `pattern`."""
-        matcher = Pattern(pattern) if pattern is not None else None
-        if matcher is not None and matcher.piece and not (prefix or matcher.literal_prefix):
-            names = islice(self._index.matching(matcher, prefix, after), limit)
-            return [record for record in map(self.get, names) if record is not None]
-        registrations: list[Registration] = []
-        literal = prefix
-        if matcher is not None and matcher.literal_prefix.startswith(prefix):
-            literal = matcher.literal_prefix
-        start = literal.encode()
-        stop = prefix_stop(start)
-        if after:
-            start = max(start, after.encode() + b"\0")
-        while len(registrations) < limit:
-            page = self._fx.scan(NAMES, start, stop, limit=NAMES_PAGE_RECORDS)
-            for key, data in page:
-                name = key.decode()
-                if name.startswith(prefix) and (matcher is None or matcher.matches(name)):
-                    registrations.append(Registration(name, *codec.loads(data)))
-            if len(page) < NAMES_PAGE_RECORDS:
-                break
-            start = page[-1][0] + b"\0"
-        return registrations[:limit]
+        rows = self._index.find(prefix, pattern, limit, after)
+        return [Registration(name, *codec.loads(data)) for name, data in rows]
 
     def count_prefix(self, prefix: str) -> int:
         """How many names begin with `prefix`."""

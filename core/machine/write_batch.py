@@ -74,13 +74,16 @@ class WriteBatch:
         self._delete = store.delete
         self.revision = revision
         """Incremented by every command that changes something."""
-        self.index = 0
-        """The entry being applied, and its term."""
-        self.term = 0
         self.session = 0
         """The session whose command is being applied."""
         self.carried_bytes = 0
         """The size of the values in the current result, for the session's limit, or `CLOSED`."""
+        self.begin(0, 0)
+
+    def begin(self, index: int, term: int) -> None:
+        """Reset the effects for a new entry."""
+        self.index = index
+        self.term = term
         self.parts: list[bytes] = []
         """Tag, key, value of every write, for the digest."""
         self.events: list[Any] = []
@@ -99,22 +102,6 @@ class WriteBatch:
         """Keys of runs that were written: see `OPEN_RUNS`."""
         self.agent_taken: Sequence[str] = ()
         """Agents that were taken over from a host whose lease had ended."""
-
-    def begin(self, index: int, term: int) -> None:
-        """Reset the effects for a new entry."""
-        self.index = index
-        self.term = term
-        self.parts = []
-        self.events = []
-        self.stamped = set()
-        self.lease_changes = []
-        self.job_changes = {}
-        self.failed_jobs = []
-        self.agent_changes = []
-        self.agent_downs = []
-        self.agent_messages = ()
-        self.agent_runs = ()
-        self.agent_taken = ()
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
         self._put(table, key, value)

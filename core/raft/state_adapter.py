@@ -247,7 +247,7 @@ def _to_manifest(snapshot: Snapshot) -> Manifest:
 
 @dataclass(eq=False, repr=False)
 class LmdbGenerations:
-    """State generations as LMDB folders below `folder`."""
+    """State generations as LMDB folders. `folder` holds `state/` and `snapshots/`."""
 
     folder: Path
     _: KW_ONLY
@@ -257,7 +257,7 @@ class LmdbGenerations:
     faults: StorageFaults = NO_FAULTS
 
     def __post_init__(self) -> None:
-        self.files = StateGenerations(self.folder)
+        self.files = StateGenerations(self.folder / "state")
 
     def open(self, generation: str) -> LmdbEngine:
         """Open a generation. States are copied between hosts, so the identity omits the host."""
@@ -274,36 +274,19 @@ class LmdbGenerations:
     def remove_others(self, keep: str) -> None:
         self.files.remove_others(keep or FIRST_GENERATION)
 
+    def open_state(self, generation: str, scheduler: Scheduler) -> StateAdapter:
+        """Open a real host's state, in the generation that the journal names.
 
-def lmdb_state(
-    folder: Path,
-    *,
-    cluster_id: str,
-    generation: str,
-    scheduler: Scheduler,
-    post: Callable[[Callable[[], object]], object],
-    call_later: Callable[[float, Callable[[], object]], object],
-    faults: StorageFaults = NO_FAULTS,
-) -> StateAdapter:
-    """Open a real host's state in `folder`, which holds `state/` and `snapshots/`.
+        Raises `WrongDataFolder`, `CorruptStorage` or `StorageFailed`.
+        """
 
-    `generation` is the one that the journal names. Raises `WrongDataFolder`, `CorruptStorage` or
-    `StorageFailed`.
-    """
-    generations = LmdbGenerations(
-        folder / "state", cluster_id=cluster_id, post=post, call_later=call_later, faults=faults
-    )
+        def snapshots(engine: Callable[[], Engine]) -> SnapshotStore:
+            return SnapshotStore(
+                self.folder / "snapshots", engine=engine, generations=self.files, post=self.post
+            )
 
-    def snapshots(engine: Callable[[], Engine]) -> SnapshotStore:
-        return SnapshotStore(
-            folder / "snapshots", engine=engine, generations=generations.files, post=post
+        state = StateAdapter(
+            generations=self, generation=generation, snapshots=snapshots, scheduler=scheduler
         )
-
-    state = StateAdapter(
-        generations=generations,
-        generation=generation,
-        snapshots=snapshots,
-        scheduler=scheduler,
-    )
-    generations.remove_others(generation)
-    return state
+        self.remove_others(generation)
+        return state

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import islice
 
 from quorate.core import codec
 from quorate.core.machine.agents.agent_rows import (
@@ -13,10 +12,8 @@ from quorate.core.machine.agents.agent_rows import (
     decode,
     number,
 )
-from quorate.core.machine.limits import NAMES_PAGE_RECORDS, READ_RECORDS
-from quorate.core.machine.patterns import Pattern
+from quorate.core.machine.limits import READ_RECORDS
 from quorate.core.machine.records import AgentDown, AgentRecord, Reminder
-from quorate.core.machine.store import AGENTS, prefix_stop
 from quorate.core.machine.write_batch import AgentChange, WriteBatch
 
 
@@ -56,30 +53,7 @@ class AgentReads:
         after: str = "",
     ) -> list[AgentRecord]:
         """Return, in order, the agents after `after` that match `prefix` and `pattern`."""
-        matcher = Pattern("*" if pattern is None else pattern)
-        if matcher.piece and not (prefix or matcher.literal_prefix):
-            names = islice(self._agent_rows.index.matching(matcher, prefix, after), limit)
-            return [record for record in map(self._agent_rows.get, names) if record is not None]
-        literal = prefix
-        if matcher.literal_prefix.startswith(prefix):
-            literal = matcher.literal_prefix
-        start = literal.encode()
-        stop = prefix_stop(start)
-        if after:
-            start = max(start, after.encode() + b"\0")
-        records: list[AgentRecord] = []
-        while True:
-            size = min(NAMES_PAGE_RECORDS, limit - len(records)) if pattern is None else 0
-            page = self._fx.scan(AGENTS, start, stop, limit=size or NAMES_PAGE_RECORDS)
-            for key, data in page:
-                name = key.decode()
-                if name.startswith(prefix) and matcher.matches(name):
-                    records.append(decode(name, data))
-                    if len(records) >= limit:
-                        return records[:limit]
-            if len(page) < (size or NAMES_PAGE_RECORDS):
-                return records
-            start = page[-1][0] + b"\0"
+        return [decode(*row) for row in self._agent_rows.index.find(prefix, pattern, limit, after)]
 
     def agents_count(self, prefix: str = "") -> int:
         """Count the agents whose names start with `prefix`."""

@@ -10,14 +10,13 @@ from pysyncobj.config import FAIL_REASON  # tidy-ok: only its names, to see that
 from quorate.core.errors import (
     NotCommitted,
     Outcome,
-    OutcomeUnknown,
     QuorateError,
     Refused,
     Unavailable,
     UsageError,
 )
 from quorate.core.group import failure_rules
-from quorate.core.group.failure_rules import ENDINGS, REFUSALS, Failure, Resend, Rule
+from quorate.core.group.failure_rules import ENDINGS, REFUSALS, Failure, Rule
 from quorate.core.machine import results
 from quorate.core.raft.reject_reasons import FROM_FAIL_REASON, Refusal
 
@@ -25,25 +24,13 @@ ENGINE_OUTCOMES: dict[str, Rule | None] = {
     "SUCCESS": None,
     "QUEUE_FULL": REFUSALS["QUEUE_FULL"],
     "MISSING_LEADER": REFUSALS["NO_LEADER"],
-    "DISCARDED": Rule(
-        NotCommitted,
-        True,
-        Resend.AT_ONCE,
-        "the command's log entry was overwritten by another leader",
-    ),
+    "DISCARDED": None,
     "NOT_LEADER": REFUSALS["NOT_LEADER"],
-    "LEADER_CHANGED": Rule(
-        OutcomeUnknown, False, Resend.AT_ONCE, "the leader changed while the command was in flight"
-    ),
+    "LEADER_CHANGED": None,
     "REQUEST_DENIED": REFUSALS["DENIED"],
-    "UNKNOWN_OUTCOME": Rule(
-        OutcomeUnknown, False, Resend.AT_ONCE, "the engine does not know the command's outcome"
-    ),
+    "UNKNOWN_OUTCOME": None,
 }
-"""By PySyncObj FAIL_REASON name; None is success."""
-
-CERTAIN = {"QUEUE_FULL", "MISSING_LEADER", "REQUEST_DENIED", "NOT_LEADER", "DISCARDED"}
-"""The engine's outcomes that certainly mean "not applied" (S9)."""
+"""By PySyncObj FAIL_REASON name; None marks those that the driver does not report as refusals."""
 
 
 def engine_names() -> set[str]:
@@ -54,17 +41,12 @@ def test_every_refusal_of_the_driver_has_a_row() -> None:
     assert set(REFUSALS) == {refusal.name for refusal in Refusal}
     for refusal in Refusal:
         row = failure_rules.row_of(refusal)
-        assert row.certain, "a refusal of the driver is certain, or it is none"
         error = failure_rules.refusal_error(refusal, leader="b")
         assert isinstance(error, row.error) and error.outcome == "not_applied"
 
 
 def test_every_outcome_of_the_base_engine_has_a_row() -> None:
     assert set(ENGINE_OUTCOMES) == engine_names()
-    for name, row in ENGINE_OUTCOMES.items():
-        if row is not None:
-            assert row.certain == (name in CERTAIN), name
-            assert row.certain == (not issubclass(row.error, OutcomeUnknown)), name
 
 
 def test_pysyncobj_failure_reasons_map_to_equivalent_refusals() -> None:

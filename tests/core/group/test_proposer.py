@@ -74,7 +74,7 @@ async def test_without_a_leader_calls_end_definitely_by_their_deadline() -> None
 async def test_a_minority_refuses_quickly_once_it_waited_long_enough() -> None:
     bench = Bench(leader_wait_s=1.0)
     bench.lead(None)
-    bench.submitter.set_quorum_reachable(False)
+    bench.submitter.proposer.quorum_reachable = False
     started = bench.loop.time()
     with pytest.raises(NoQuorum):
         await bench.put("x", timeout_s=30)

@@ -145,7 +145,7 @@ async def test_a_cancelled_wait_leaves_nothing_even_without_a_leader() -> None:
                 assert all(one.ttl_ms < 3_600_000 for one in b.machine.leases())
 
 
-async def test_a_lock_whose_release_nobody_heard_is_released_later() -> None:
+async def test_a_lock_whose_release_retrieve_error_is_released_later() -> None:
     async with MiniGroup() as mini:
         a, b = mini.hosts["a"], mini.hosts["b"]
         async with b.lock("l"):

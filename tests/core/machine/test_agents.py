@@ -10,7 +10,6 @@ from quorate.core.machine import commands as c
 from quorate.core.machine import limits, results
 from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.records import Reminder
-from quorate.core.machine.watches import WatchFilter
 from tests.core.machine.agent_tools import (
     ANN,
     BOB,
@@ -272,8 +271,11 @@ def test_watches_see_the_lifecycle_of_agents() -> None:
         a.agent_update("cart", 0, b"x"),
         a.agent_stop("cart", reason="enough"),
     )
-    wanted = WatchFilter("agent", prefix="ca")
-    events = [event for event in harness.machine.read_events(0)[0] if wanted.matches(event)]
+    events = [
+        event
+        for event in harness.machine.read_events(0)[0]
+        if event.kind.startswith("agent.") and event.key == "cart"
+    ]
     epoch = record.epoch
     assert [(e.kind, e.value and codec.loads(e.value), e.version, e.info) for e in events] == [
         ("agent.started", "ann", epoch, b""),

@@ -14,36 +14,7 @@ import pytest
 from quorate.core.errors import Compacted
 from quorate.core.machine import commands as c
 from quorate.core.machine import watch_history
-from quorate.core.machine.records import Event
-from quorate.core.machine.watches import WatchFilter
 from tests.core.machine.harness import MachineHarness
-
-
-def event(kind: str, key: str, ns: str = "") -> Event:
-    return Event(1, kind, ns, key, b"", 1, 0, b"")
-
-
-@pytest.mark.parametrize(
-    ("wanted", "matches"),
-    [
-        (WatchFilter(), [True, True, False]),
-        (WatchFilter(None), [True, True, True]),
-        (WatchFilter("name"), [False, False, True]),
-        (WatchFilter(ns=""), [True, False, False]),
-        (WatchFilter(prefix="users/"), [True, False, False]),
-        (WatchFilter(key="carts/1"), [False, True, False]),
-        (WatchFilter(None, pattern="*/1"), [True, True, False]),
-    ],
-)
-def test_a_watch_filter_selects_by_kind_namespace_prefix_key_and_pattern(
-    wanted: WatchFilter, matches: list[bool]
-) -> None:
-    some = [
-        event("kv.put", "users/1"),
-        event("kv.delete", "carts/1", "n"),
-        event("name.removed", "cart:1"),
-    ]
-    assert [wanted.matches(one) for one in some] == matches
 
 
 def test_live_watchers_do_not_touch_the_store() -> None:
