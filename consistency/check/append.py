@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, cast
 from quorate.consistency.check import cycles, shrink
 from quorate.consistency.check.graph import Graph
 from quorate.consistency.check.history import History, Operation
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import listed, malformed, rows
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -148,7 +148,7 @@ def _own_appends(txn: Txn) -> list[Anomaly]:
         others = elements[: len(elements) - len(own)]
         known = before.setdefault(key, others)
         if (own and elements[-len(own) :] != own) or others != known:
-            text = f"{_name(txn.op)} does not see its own effects on {key!r}"
+            text = f"{cite(txn.op)} does not see its own effects on {key!r}"
             found.append(Anomaly("internal", text, (txn.op,)))
     return found
 
@@ -159,16 +159,16 @@ def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> list[A
     for key, elements, _ in txn.reads:
         if len(set(elements)) != len(elements):
             twice = next(e for e in elements if elements.count(e) > 1)
-            text = f"{_name(txn.op)} sees {show(twice)} of {key!r} twice"
+            text = f"{cite(txn.op)} sees {show(twice)} of {key!r} twice"
             found.append(Anomaly("duplicate-element", text, (txn.op,)))
         for element in elements:
             if (key, element) not in writers:
-                text = f"{_name(txn.op)} sees {show(element)} in {key!r}, which nobody appended"
+                text = f"{cite(txn.op)} sees {show(element)} in {key!r}, which nobody appended"
                 found.append(Anomaly("phantom-element", text, (txn.op,)))
                 continue
             writer = txns[writers[key, element]]
             if writer.op.outcome == "fail":
-                text = f"{_name(txn.op)} sees {show(element)} of {_name(writer.op)}, which failed"
+                text = f"{cite(txn.op)} sees {show(element)} of {cite(writer.op)}, which failed"
                 found.append(Anomaly("G1a", text, (writer.op, txn.op)))
         found += _halfway(txn, key, elements, txns, writers)
     return found
@@ -182,7 +182,7 @@ def _halfway(
     writer = txns[writers[key, last]] if (key, last) in writers else txn
     if writer is txn or writer.appends[key][-1] == last:
         return []
-    text = f"{_name(txn.op)} sees an intermediate state of {key!r} from {_name(writer.op)}"
+    text = f"{cite(txn.op)} sees an intermediate state of {key!r} from {cite(writer.op)}"
     return [Anomaly("G1b", text, (writer.op, txn.op))]
 
 
@@ -209,9 +209,7 @@ def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, Order], list[Anomaly]]:
         for key, elements, _ in txn.reads:
             order = orders[key]
             if elements != order.elements[: len(elements)]:
-                text = (
-                    f"{_name(txn.op)} and {_name(order.reader)} see {key!r} in incompatible orders"
-                )
+                text = f"{cite(txn.op)} and {cite(order.reader)} see {key!r} in incompatible orders"
                 found.append(Anomaly("incompatible-order", text, (txn.op, order.reader)))
     return orders, found
 
@@ -237,8 +235,8 @@ def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> list[Anomaly]:
                 if element in places[key] or element in latest[key].elements:
                     continue
                 text = (
-                    f"{show(element)} was acknowledged by {_name(txn.op)} and is in no list of "
-                    f"{key!r}, though {_name(reader)} began later"
+                    f"{show(element)} was acknowledged by {cite(txn.op)} and is in no list of "
+                    f"{key!r}, though {cite(reader)} began later"
                 )
                 found.append(Anomaly("lost-element", text, (txn.op, reader)))
     return found
@@ -348,7 +346,3 @@ def project(operations: Sequence[Operation]) -> list[Operation]:
 
 def _only(key: Any, elements: Any, names: set[Name]) -> list[Any]:
     return [e for e in cast("list[Any]", elements or []) if (key, freeze(e)) in names]
-
-
-def _name(op: Operation) -> str:
-    return f"{describe(op)!r} ({op.where})"

@@ -28,7 +28,8 @@ from quorate.consistency.check.register_convergence import (
     check_register,
     check_siblings,
 )
-from quorate.consistency.check.sets_and_counters import elements, name
+from quorate.consistency.check.sets_and_counters import elements
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -118,7 +119,7 @@ def _diverged(one: KeyHistory) -> list[Anomaly]:
         for read in reads[1:]:
             if first is None or _same(first.result, read.result, unordered=unordered):
                 continue
-            text = f"{name(first)} and {name(read)} differ"
+            text = f"{cite(first)} and {cite(read)} differ"
             found.append(Anomaly("diverged", text, (first, read)))
             break
     return found
@@ -165,7 +166,7 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
             found += _extra(read, element, times, mine)
             if mine and _all_removed(mine, gone, knows.certainly, remove_wins=remove_wins):
                 text = (
-                    f"{name(read)} shows {show(read.result)}, though {name(gone[-1])} had observed "
+                    f"{cite(read)} shows {show(read.result)}, though {cite(gone[-1])} had observed "
                     f"every add of {show(mine[0].value)}"
                 )
                 found.append(Anomaly("resurrected-element", text, (*mine, *gone, read)))
@@ -173,7 +174,7 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
             gone = removes.get(element, [])
             add = None if element in shown else _survivor(mine, gone, remove_wins=remove_wins)
             if add is not None:
-                text = f"{name(add)} was acknowledged, and {name(read)} does not show it"
+                text = f"{cite(add)} was acknowledged, and {cite(read)} does not show it"
                 found.append(Anomaly("lost-update", text, (add, read)))
     return found
 
@@ -182,10 +183,10 @@ def _extra(
     read: Operation, element: Hashable, times: int, adds: Sequence[Operation]
 ) -> list[Anomaly]:
     if not adds:
-        text = f"{name(read)} shows {show(element)}, which nobody added"
+        text = f"{cite(read)} shows {show(element)}, which nobody added"
         return [Anomaly("phantom-element", text, (read,))]
     if times > (1 if adds[0].f == "add" else len(adds)):
-        text = f"{name(read)} shows {show(element)} {times} times"
+        text = f"{cite(read)} shows {show(element)} {times} times"
         return [Anomaly("duplicate-element", text, (*adds, read))]
     return []
 

@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from quorate.consistency.check.history import History, MalformedHistory, Operation
-from quorate.consistency.check.sets_and_counters import by_key, name
+from quorate.consistency.check.sets_and_counters import by_key
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 
@@ -50,7 +51,7 @@ def _twice(grants: Sequence[Operation], tokens: dict[int, int]) -> list[Anomaly]
     for op in grants:
         other = first.setdefault(tokens[op.id], op)
         if other is not op:
-            text = f"{name(other)} and {name(op)} have the same token"
+            text = f"{cite(other)} and {cite(op)} have the same token"
             found.append(Anomaly("duplicate-token", text, (other, op)))
     return found
 
@@ -72,7 +73,7 @@ def _grows(
             continue
         mine, before = tokens[op.id], tokens[highest.id]
         if mine < before or (strictly and mine == before):
-            text = f"{name(op)} has token {mine}, but the earlier {name(highest)} had {before}"
+            text = f"{cite(op)} has token {mine}, but the earlier {cite(highest)} had {before}"
             found.append(Anomaly(kind, text, (highest, op)))
     return found
 
@@ -84,7 +85,7 @@ def _log_order(effects: Sequence[Operation], tokens: dict[int, int]) -> list[Ano
     found: list[Anomaly] = []
     for (_, one), (_, other) in pairwise(placed):
         if tokens[other.id] < tokens[one.id]:
-            text = f"{name(other)} was accepted after {name(one)}, with a lower token"
+            text = f"{cite(other)} was accepted after {cite(one)}, with a lower token"
             found.append(Anomaly("fenced-effect-accepted", text, (one, other)))
     return found
 
@@ -103,6 +104,6 @@ def _ungranted(
         if grant is None and any(other.invoked < op.ended for other in lost):
             continue
         if grant is None or grant.invoked > op.ended:
-            text = f"{name(op)} was accepted with a token that nobody had been granted"
+            text = f"{cite(op)} was accepted with a token that nobody had been granted"
             found.append(Anomaly("phantom-token", text, (op,)))
     return found

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 
 from quorate.consistency.check.history import Key, Operation
-from quorate.consistency.check.sets_and_counters import elements, name
+from quorate.consistency.check.sets_and_counters import elements
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import pair
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
@@ -50,15 +51,15 @@ def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) ->
         if writer is None and read.result is None:
             lost = next((op for op in writes if op.outcome == "ok"), None)
             if lost is not None:
-                text = f"{name(lost)} was acknowledged, and {name(read)} shows no value"
+                text = f"{cite(lost)} was acknowledged, and {cite(read)} shows no value"
                 found.append(Anomaly("lost-update", text, (lost, read)))
         elif writer is None:
-            text = f"{name(read)} shows a value that nobody wrote"
+            text = f"{cite(read)} shows a value that nobody wrote"
             found.append(Anomaly("phantom-value", text, (read,)))
         else:
             newer = replaced(writer, writes)
             if newer is not None and freeze(newer.value) != freeze(writer.value):
-                text = f"{name(read)} shows {name(writer)}, which {name(newer)} had replaced"
+                text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
                 found.append(Anomaly("superseded-write", text, (writer, newer, read)))
     return found
 
@@ -73,14 +74,14 @@ def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) ->
             writer = by_value.get(value)
             newer = None if writer is None else replaced(writer, writes)
             if writer is None:
-                text = f"{name(read)} shows {show(value)}, which nobody wrote"
+                text = f"{cite(read)} shows {show(value)}, which nobody wrote"
                 found.append(Anomaly("phantom-value", text, (read,)))
             elif newer is not None:
-                text = f"{name(read)} shows {name(writer)}, which {name(newer)} had replaced"
+                text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
                 found.append(Anomaly("superseded-write", text, (writer, newer, read)))
         for op in writes:
             if op.outcome == "ok" and freeze(op.value) not in shown and _alive(op, writes):
-                text = f"{name(op)} was acknowledged and never replaced: {name(read)} lacks it"
+                text = f"{cite(op)} was acknowledged and never replaced: {cite(read)} lacks it"
                 found.append(Anomaly("lost-update", text, (op, read)))
     return found
 
@@ -109,7 +110,7 @@ def check_feed(
     return [
         Anomaly(
             "missing-conflict",
-            f"{name(op)} was acknowledged, lost to a concurrent write, and is in no conflict feed",
+            f"{cite(op)} was acknowledged, lost to a concurrent write, and is in no conflict feed",
             (*writes, *finals, *feeds),
         )
         for op in writes

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorate.consistency.check.history import History, Key, Operation
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import Actor, Versions, covers, join_into, missing, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
@@ -230,14 +230,10 @@ class _Checker:
         through: Operation | None,
     ) -> None:
         lacks = {str(actor): seq for actor, seq in missing(seen, obligation.versions).items()}
-        via = "" if through is None else f", on which {_name(through)} depends"
+        via = "" if through is None else f", on which {cite(through)} depends"
         text = (
-            f"session {op.session}: {_name(op)} has not seen {show(lacks)} of "
-            f"{_name(obligation.cause)}{via}"
+            f"session {op.session}: {cite(op)} has not seen {show(lacks)} of "
+            f"{cite(obligation.cause)}{via}"
         )
         known = {o.id: o for o in (obligation.cause, through, op) if o is not None}
         self.found.append(Anomaly(why, text, tuple(known.values())))
-
-
-def _name(op: Operation) -> str:
-    return f"{describe(op)!r} ({op.where})"

@@ -20,7 +20,7 @@ from quorate.consistency.check.history import (
     MalformedHistory,
     Operation,
 )
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -62,10 +62,6 @@ def elements(op: Operation) -> list[Any]:
     return list(cast("list[Any]", op.result))
 
 
-def name(op: Operation) -> str:
-    return f"{describe(op)!r} ({op.where})"
-
-
 # --- sets -----------------------------------------------------------------------------------------
 
 
@@ -98,13 +94,13 @@ def _shown(read: Operation, tried: dict[Hashable, Operation]) -> list[Anomaly]:
     for element, times in Counter(freeze(e) for e in elements(read)).items():
         add = tried.get(element)
         if add is None or add.invoked > read.ended:
-            text = f"{name(read)} shows {show(element)}, which nobody had added"
+            text = f"{cite(read)} shows {show(element)}, which nobody had added"
             found.append(Anomaly("phantom-element", text, (read,)))
         elif add.outcome == "fail":
-            text = f"{name(read)} shows {show(element)} from {name(add)}, which failed"
+            text = f"{cite(read)} shows {show(element)} from {cite(add)}, which failed"
             found.append(Anomaly("failed-yet-applied", text, (add, read)))
         elif times > 1:
-            text = f"{name(read)} shows {show(element)} {times} times"
+            text = f"{cite(read)} shows {show(element)} {times} times"
             found.append(Anomaly("duplicate-element", text, (add, read)))
     return found
 
@@ -114,7 +110,7 @@ def _kept(read: Operation, adds: Sequence[Operation]) -> list[Anomaly]:
     return [
         Anomaly(
             "lost-element",
-            f"{name(add)} was acknowledged, and {name(read)} does not show it",
+            f"{cite(add)} was acknowledged, and {cite(read)} does not show it",
             (add, read),
         )
         for add in adds
@@ -170,7 +166,7 @@ def wrong_count(read: Operation, updates: Sequence[Operation], *, final: bool) -
     if low <= read.result <= high and _reachable(read.result - must, may):
         return []
     kind = "lost-update" if read.result < low else "phantom-count"
-    text = f"{name(read)}: expected {low} to {high}; the acknowledged updates total {must}"
+    text = f"{cite(read)}: expected {low} to {high}; the acknowledged updates total {must}"
     return [Anomaly(kind, text, (*(op for op in updates if op.outcome != "fail"), read))]
 
 

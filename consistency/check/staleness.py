@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from quorate.consistency.check.history import History, Key, MalformedHistory, Operation
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -151,8 +151,7 @@ def _too_old(
         if writes.seqs[place] > seen.get(actor, 0):
             missed = writes.writes[place]
             text = (
-                f"{_name(op)} lacks {_name(missed)}, acknowledged more than {ms:g} ms before it "
-                f"began"
+                f"{cite(op)} lacks {cite(missed)}, acknowledged more than {ms:g} ms before it began"
             )
             return [Anomaly("too-old", text, (missed, op))]
     return []
@@ -178,10 +177,6 @@ def _too_many(
                 continue
             lacked[missed.id] = missed
             if len(lacked) > versions:
-                text = f"{_name(op)} lags more than {versions} acknowledged versions behind"
+                text = f"{cite(op)} lags more than {versions} acknowledged versions behind"
                 return [Anomaly("too-many-versions", text, (*lacked.values(), op))]
     return []
-
-
-def _name(op: Operation) -> str:
-    return f"{describe(op)!r} ({op.where})"

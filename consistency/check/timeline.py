@@ -118,3 +118,8 @@ def _bar(operation: Operation, place: dict[int, int], width: int, scale: float) 
         return " " * first + "[" + "=" * (width - first - 1) + ">"
     last = max(first + 1, int(place[operation.ended] / scale))
     return " " * first + "[" + "=" * (last - first - 1) + "]"
+
+
+def cite(op: Operation) -> str:
+    """Name an operation and its place in the history."""
+    return f"{describe(op)!r} ({op.where})"

@@ -18,7 +18,7 @@ from itertools import pairwise
 from typing import Any
 
 from quorate.consistency.check.history import NEVER, Operation
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import show
 from quorate.consistency.check.verdict import Anomaly
 
@@ -82,10 +82,10 @@ def check(
         cluster = clusters.get(value)
         if cluster is None:
             found.append(
-                _anomaly("phantom-value", f"{_name(op)} read a value that nobody wrote", op)
+                _anomaly("phantom-value", f"{cite(op)} read a value that nobody wrote", op)
             )
         elif cluster.writer is not None and op.ended < cluster.writer.invoked:
-            text = f"{_name(op)} ended before {_name(cluster.writer)} began"
+            text = f"{cite(op)} ended before {cite(cluster.writer)} began"
             found.append(_anomaly("read-from-the-future", text, op, cluster.writer))
         elif cluster.writer is not op:
             cluster.observers.append(op)
@@ -112,19 +112,15 @@ def _overlaps(clusters: list[_Cluster], values: Sequence[Any]) -> list[Anomaly]:
 
 def _between(inner: _Cluster, outer: _Cluster, values: Sequence[Any]) -> Anomaly:
     """Report that `inner` took effect while the register must have held the value of `outer`."""
-    first = "the beginning" if outer.first is None else f"the end of {_name(outer.first)}"
-    last = "" if outer.last is None else _name(outer.last)
+    first = "the beginning" if outer.first is None else f"the end of {cite(outer.first)}"
+    last = "" if outer.last is None else cite(outer.last)
     middle = [op for op in (inner.first, inner.last) if op is not None]
     text = (
         f"the register held {show(values[outer.value])} from {first} to the beginning of {last}, "
-        f"and yet {show(values[inner.value])} in between: {_name(middle[0])}"
+        f"and yet {show(values[inner.value])} in between: {cite(middle[0])}"
     )
     operations = {id(op): op for op in (*outer.operations(), *inner.operations())}
     return _anomaly("stale-read", text, *operations.values())
-
-
-def _name(op: Operation) -> str:
-    return f"{describe(op)!r} ({op.where})"
 
 
 def _anomaly(kind: str, text: str, *operations: Operation) -> Anomaly:

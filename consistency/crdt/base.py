@@ -141,7 +141,7 @@ class Crdt(ABC):
     def essence(self) -> list[Any]:
         """Return a canonical `[code, body]` of the live data, for comparison only.
 
-        It omits the context, so it does not depend on when a replica last ran `collect`.
+        It omits the context, whose gaps differ between replicas.
         """
         context = self.context
         spans = context.spans
@@ -150,13 +150,6 @@ class Crdt(ABC):
             return [self.code, self.body({actor: actor for actor in spans}, alive=True)]
         finally:
             context.spans = spans
-
-    def collect(self, stable: Mapping[int, int]) -> bool:
-        """Drop metadata for updates up to `stable`, which every replica has applied.
-
-        This closes the gaps in the context below `stable`. Returns whether anything changed.
-        """
-        return self.context.close(stable)
 
     @abstractmethod
     def value(self) -> Any:

@@ -215,20 +215,23 @@ def check_text(name: str, value: object) -> str | None:
 class Keys:
     """The names of a log's keys: in the store, and (strong) in the group's namespace."""
 
-    def __init__(self, log: str) -> None:
+    def __init__(self, log: str, scope: str = "") -> None:
         self.log = log
-        self.prefix = f"{log}\0"
-        self.strands = f"{log}\0strands"
-        self.head = f"{log}\0head"
+        self.prefix = f"{scope}{log}\0"
+        self.strands = f"{self.prefix}strands"
+        self.head = f"{self.prefix}head"
 
     def event(self, strand: str, number: int) -> str:
-        return f"{self.log}\0e\0{strand}\0{number:012d}"
+        return f"{self.prefix}e\0{strand}\0{number:012d}"
 
     def event_id(self, event_id: str) -> str:
-        return f"{self.log}\0i\0{event_id}"
+        return f"{self.prefix}i\0{event_id}"
 
     def copies(self, event_id: str) -> str:
-        return f"{self.log}\0copies\0{event_id}"
+        return f"{self.prefix}copies\0{event_id}"
+
+    def strong_id(self, event_id: str) -> str:
+        return f"{self.prefix}j\0{event_id}"
 
     def snapshot(self, fold: str, slot: int) -> str:
-        return f"{self.log}\0s\0{fold}\0{slot}"
+        return f"{self.prefix}s\0{fold}\0{slot}"

@@ -10,6 +10,8 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import Event, Keys, from_row, to_row
@@ -160,21 +162,21 @@ class LocalEventWriter:
         self.name, self._next, self._folders_lost = name, 1, folders_lost
 
     def _go_on(self, name: str) -> None:
-        """Find the end of a complete local strand by exponential and binary search."""
-        low, high = 0, 1
-        while self._storage.peek(self._keys.event(name, high)) is not None:
-            low, high = high, high * 2
-        while high - low > 1:
-            middle = (low + high) // 2
-            if self._storage.peek(self._keys.event(name, middle)) is not None:
-                low = middle
-            else:
-                high = middle
-        last = from_row(
-            self._keys.log,
-            name,
-            low,
-            self._storage.peek(self._keys.event(name, low)) if low else None,
-        )
-        self.name, self._next = name, low + 1
+        """Find the end of a complete local strand."""
+
+        def row(number: int) -> object:
+            return self._storage.peek(self._keys.event(name, number))
+
+        end = last_present(lambda number: row(number) is not None)
+        last = from_row(self._keys.log, name, end, row(end) if end else None)
+        self.name, self._next = name, end + 1
         self._last_stamp = 0 if last is None else last.stamp
+
+
+def last_present(has: Callable[[int], bool], known: int = 0) -> int:
+    """Find the last of the consecutive numbers after `known`, by exponential and binary search."""
+    step = 1
+    while has(known + step):
+        step *= 2
+    numbers = range(known + step)
+    return bisect_left(numbers, True, known + step // 2 + 1, key=lambda number: not has(number)) - 1

@@ -190,14 +190,6 @@ def map_of(source: Message, name: str, kind: type, most: int = STORES_MAX_STORES
 # --- small numbers, packed ------------------------------------------------------------------------
 
 
-def pack_shorts(numbers: Iterable[int]) -> bytes:
-    return _packed(array("H", numbers))
-
-
-def pack_counts(numbers: Iterable[int]) -> bytes:
-    return _packed(array("I", numbers))
-
-
 def shorts_of(source: Message, name: str, below: int) -> array[int]:
     """Packed 16-bit numbers, all under `below` and none twice."""
     numbers = _unpacked(bytes_of(source, name), "H")
@@ -211,12 +203,6 @@ def counts_of(source: Message, name: str, count: int) -> array[int]:
     if len(numbers) != count:
         raise Malformed(f"an exchange message's {name!r} has {len(numbers)} counts, not {count}")
     return numbers
-
-
-def _packed(numbers: array[int]) -> bytes:
-    if sys.byteorder == "big":
-        numbers.byteswap()
-    return numbers.tobytes()
 
 
 def _unpacked(data: bytes, kind: str) -> array[int]:

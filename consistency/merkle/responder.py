@@ -120,7 +120,7 @@ class ExchangeResponder:
                 if lower[node] != theirs[place * FAN_OUT + child]:
                     at.append(node)
                     own += tree.level(BUCKET_LEVEL, node * FAN_OUT, FAN_OUT)
-        return {"at": messages.pack_shorts(at), "own": pack(own)}
+        return {"at": pack(at, "H"), "own": pack(own)}
 
     def _list(self, request: Message) -> dict[str, Any]:
         store = messages.text_of(request, "store")

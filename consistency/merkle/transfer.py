@@ -60,8 +60,8 @@ class ListStep:
         rest = ListStep(self._store, beyond) if beyond else None
         body = {
             "store": self._store,
-            "at": messages.pack_shorts(self._taken),
-            "counts": messages.pack_counts(counts),
+            "at": pack(self._taken, "H"),
+            "counts": pack(counts, "I"),
             "own": pack(own),
             "after": self._after,
             "cuts": True,

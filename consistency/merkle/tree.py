@@ -45,9 +45,9 @@ def key_digest(key: bytes, state: bytes) -> int:
     return int.from_bytes(hasher.digest(), "little")
 
 
-def pack(digests: Iterable[int]) -> bytes:
-    """64-bit digests as bytes, 8 each, little-endian."""
-    return _bytes_of(array("Q", digests))
+def pack(numbers: Iterable[int], kind: str = "Q") -> bytes:
+    """Encode digests, or numbers of another `array` type, as little-endian bytes."""
+    return _bytes_of(array(kind, numbers))
 
 
 def unpack(data: bytes) -> array[int]:

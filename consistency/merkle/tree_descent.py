@@ -93,7 +93,7 @@ class NodesStep:
         own = array("Q")
         for partition in self._partitions:
             own += lower[partition * FAN_OUT : (partition + 1) * FAN_OUT]
-        at = messages.pack_shorts(self._partitions)
+        at = pack(self._partitions, "H")
         rest = NodesStep(self._store, self._rest) if self._rest else None
         return {"store": self._store, "at": at, "own": pack(own)}, rest
 

@@ -55,7 +55,7 @@ def check_key(key: object) -> str:
     """Return `key`, or raise `UsageError` unless it is a string of 1 to 448 bytes."""
     if not isinstance(key, str) or not key:
         raise UsageError(f"a key must be a non-empty string, not {key!r}")
-    if len(key) * 4 > KEY_BYTES_MAX or not key.isascii():
+    if len(key) > KEY_BYTES_MAX or not key.isascii():
         try:
             size_bytes = len(key.encode())
         except UnicodeEncodeError as error:

@@ -18,20 +18,6 @@ from quorate.core.public_api import PublicApi
 from quorate.core.typed import V
 
 
-class CrdtLocation(Protocol):
-    """The location of a CRDT: a key of a store, or a field of a map."""
-
-    def operate(
-        self, kind: str, op: str, args: list[Any], options: UpdateOptions
-    ) -> Awaitable[Receipt]: ...
-
-    async def value(self, kind: str, among: Among = None, **options: Unpack[ReadOptions]) -> Any:
-        """Read the value. For a set, `among` lists the only elements that the caller needs."""
-        ...
-
-    def __str__(self) -> str: ...
-
-
 class CrdtStore(Protocol):
     """The store methods that a handle uses."""
 
@@ -46,45 +32,6 @@ class CrdtStore(Protocol):
     ) -> Any: ...
 
 
-class KeyLocation:
-    """A key of a store."""
-
-    def __init__(self, store: CrdtStore, key: str) -> None:
-        self.store = store
-        self.key = key
-
-    def operate(
-        self, kind: str, op: str, args: list[Any], options: UpdateOptions
-    ) -> Awaitable[Receipt]:
-        return self.store.operate(self.key, kind, op, args, **options)
-
-    async def value(self, kind: str, among: Among = None, **options: Unpack[ReadOptions]) -> Any:
-        return await self.store.read_crdt(self.key, kind, among, **options)
-
-    def __str__(self) -> str:
-        return f"{self.store.name}/{self.key}"
-
-
-class FieldLocation:
-    """A field of a map, which may itself be a field."""
-
-    def __init__(self, map_: CrdtLocation, field: str) -> None:
-        self.map = map_
-        self.field = field
-
-    def operate(
-        self, kind: str, op: str, args: list[Any], options: UpdateOptions
-    ) -> Awaitable[Receipt]:
-        return self.map.operate("or_map", "update", [self.field, kind, op, args], options)
-
-    async def value(self, kind: str, among: Among = None, **options: Unpack[ReadOptions]) -> Any:
-        whole: dict[str, Any] = await self.map.value("or_map", **options) or {}
-        return whole.get(self.field)
-
-    def __str__(self) -> str:
-        return f"{self.map}[{self.field!r}]"
-
-
 class Handle(PublicApi, Generic[V]):
     """The base class of CRDT handles.
 
@@ -97,15 +44,11 @@ class Handle(PublicApi, Generic[V]):
     kind = ""
     empty: Any = None
 
-    def __init__(
-        self, store: CrdtStore | None, key: str, place: CrdtLocation | None = None
-    ) -> None:
-        if place is None:
-            if store is None:
-                raise UsageError("a handle needs a store or a place")
-            place = KeyLocation(store, key)
-        self.key = key
-        self._place = place
+    def __init__(self, store: CrdtStore, key: str, fields: tuple[str, ...] = ()) -> None:
+        self.key = fields[-1] if fields else key
+        self._store, self._stored_key = store, key
+        self._fields = fields
+        """The path through nested maps, if the CRDT is a field."""
 
     async def value(self, **options: Unpack[ReadOptions]) -> V:
         """Read the merged value.
@@ -120,7 +63,7 @@ class Handle(PublicApi, Generic[V]):
             WrongType: The key holds another type.
             StaleReplica: No reachable host could satisfy the read level before the deadline.
         """
-        found = await self._place.value(self.kind, **options)
+        found = await self._read(None, options)
         return type(self).fresh() if found is None else found
 
     @classmethod
@@ -144,10 +87,22 @@ class Handle(PublicApi, Generic[V]):
         return await self._operate("reset", [], options)
 
     def _operate(self, op: str, args: list[Any], options: UpdateOptions) -> Awaitable[Receipt]:
-        return self._place.operate(self.kind, op, args, options)
+        kind = self.kind
+        for field in reversed(self._fields):
+            kind, op, args = "or_map", "update", [field, kind, op, args]
+        return self._store.operate(self._stored_key, kind, op, args, **options)
+
+    async def _read(self, among: Among, options: ReadOptions) -> Any:
+        """Read the value. For a set, `among` lists the only elements that the caller needs."""
+        kind, among = ("or_map", None) if self._fields else (self.kind, among)
+        value = await self._store.read_crdt(self._stored_key, kind, among, **options)
+        for field in self._fields:
+            value = value.get(field) if value else None
+        return value
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._place}>"
+        path = "".join(f"[{field!r}]" for field in self._fields)
+        return f"<{type(self).__name__} {self._store.name}/{self._stored_key}{path}>"
 
 
 class GCounter(Handle):
@@ -238,7 +193,7 @@ class GSet(Handle):
             elements = alike(element)
         except UsageError:
             return False  # it cannot be encoded, so it cannot have been added
-        found = await self._place.value(self.kind, elements, **options)
+        found = await self._read(elements, options)
         return as_stored(element) in (found or ())
 
 
@@ -468,7 +423,7 @@ class OrMap(Handle):
     def _field(self, field: str, handle: type[Any]) -> Any:
         if type(field) is not str or not field:
             raise UsageError(f"a map field must be a non-empty string, not {field!r}")
-        return handle(None, field, FieldLocation(self._place, field))
+        return handle(self._store, self._stored_key, (*self._fields, field))
 
     def __getitem__(self, field: str) -> LwwRegister:
         """Return the field as a last-write-wins register: `await cart["title"].set("x")`."""

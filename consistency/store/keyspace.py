@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 from copy import copy
 from typing import NamedTuple
 
-from quorate.consistency.replica.definitions import KEY_BYTES_MAX, StoreDef
-from quorate.consistency.replica.definitions import check_key as check_replica_key
+from quorate.consistency.replica.definitions import StoreDef, check_key
 from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.former_owners import departures
@@ -18,25 +17,13 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core.errors import NoQuorum, Partitioned, StaleReplica, UsageError, WrongType
+from quorate.core.errors import NoQuorum, Partitioned, StaleReplica, WrongType
 from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
 
 Among = Sequence[bytes] | None
 """The only elements of a set that a read needs, or None for all."""
-
-
-def check_key(key: object) -> str:
-    """Return the key, or raise `UsageError` unless it is a string of 1 to 448 UTF-8 bytes."""
-    if type(key) is str and key.isascii() and 0 < len(key) <= KEY_BYTES_MAX:
-        return key
-    text = check_replica_key(key)
-    try:
-        text.encode()
-    except UnicodeEncodeError as error:
-        raise UsageError(f"key {text[:40]!r} cannot be written as UTF-8") from error
-    return text
 
 
 class UpdateRequest(NamedTuple):

@@ -12,8 +12,9 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from quorate.consistency.replica.definitions import check_key
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.keyspace import Keyspace, check_key
+from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer

@@ -11,11 +11,12 @@ from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.logs import Logs
+from quorate.consistency.replica.definitions import check_key
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.crdt_factories import TypedKeys
-from quorate.consistency.store.keyspace import Among, Keyspace, check_key
+from quorate.consistency.store.keyspace import Among, Keyspace
 from quorate.consistency.store.levels import PlainLevel, StartFrom, UpdateLevel, starts_from_newest
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.options import (

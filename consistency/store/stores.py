@@ -13,12 +13,13 @@ from quorate.consistency.events.store_adapter import StoreLogStorage
 from quorate.consistency.replica.definitions import (
     SIBLINGS_MAX,
     StoreDef,
+    check_key,
     check_store_name,
 )
 from quorate.consistency.store import levels, rpc
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.key_versions import KeyVersion, version_of
-from quorate.consistency.store.keyspace import Keyspace, check_key
+from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.merge_functions import check_merge, semantic_merge
@@ -328,15 +329,7 @@ class HostStores:
         until = self._until(wait_ms)
         wanted = wanted_of(options, past_of(flat, strong, stamp), until)
         receipt = await parts.writes.for_another(key, call, wanted)
-        version = receipt.version
-        return [
-            version.actor,
-            version.seq,
-            version.stamp,
-            list(receipt.replicas),
-            receipt.durable,
-            receipt.epoch,
-        ]
+        return [*receipt.version, list(receipt.replicas), receipt.durable, receipt.epoch]
 
     def statistics(self) -> dict[str, object]:
         return {

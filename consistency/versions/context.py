@@ -13,7 +13,6 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping
 from itertools import pairwise
 from typing import Any, Final, cast
 
@@ -127,25 +126,6 @@ class CausalContext:
                 if joined != spans:
                     mine[actor] = joined
                     changed = True
-        return changed
-
-    def close(self, stable: Mapping[int, int]) -> bool:
-        """Fill the gaps up to the stable vector, and return whether there were any.
-
-        Every update of this key up to `stable` must have been applied, so that the remaining gaps
-        belong to other keys.
-        """
-        changed = False
-        for actor, spans in list(self.spans.items()):
-            cut = stable.get(actor, 0)
-            if spans == (0, spans[-1]) or spans[0] > cut:
-                continue
-            kept = bisect_left(spans, cut + 1)  # the boundaries at or below the cut
-            rest = spans[kept:] if kept % 2 else spans[kept - 1 :]
-            closed = (0, *rest)
-            if closed != spans:
-                self.spans[actor] = closed
-                changed = True
         return changed
 
     def copy(self) -> CausalContext:

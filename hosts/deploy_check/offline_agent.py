@@ -11,13 +11,13 @@ from types import SimpleNamespace
 from typing import Any, NoReturn, cast
 
 from quorate.consistency.events.event import STRONG, Event, decoded, from_row
+from quorate.consistency.events.event import Keys as LogKeys
 from quorate.consistency.store.visible_state import View
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.agents.state.agent_state import AgentState
-from quorate.hosts.agents.state.event_logs import AgentKeys
 from quorate.hosts.agents.state.keys import Keys, scope_of
 from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.agents.state.options import read_level
@@ -96,7 +96,7 @@ class _State(AgentState):
         return self._snapshot.view(full, strong_only=level == "linearizable")
 
     def events(self, name: str, **options: Any) -> Any:
-        keys, what = AgentKeys(name, self._keys.prefix), f"uses the event log {name!r}"
+        keys, what = LogKeys(name, self._keys.prefix), f"uses the event log {name!r}"
 
         async def read(
             from_: Any = 0, to: Any = None, *, level: Any = None, limit: int = 1000, **more: Any

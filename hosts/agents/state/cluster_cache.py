@@ -14,22 +14,9 @@ from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import Level
 from quorate.core.errors import UsageError
 from quorate.core.typed import D
-from quorate.hosts.agents.state.keys import STORE
 from quorate.hosts.agents.state.progress import Progress
 
 T = TypeVar("T")
-
-
-class _Store:
-    """Presents the agents' store to the cache, for tracking dependencies."""
-
-    name = STORE
-
-    def __init__(self, progress: Progress) -> None:
-        self._progress = progress
-
-    def versions_seen(self, key: str) -> dict[int, int]:
-        return self._progress.core.versions_seen(key)
 
 
 class AgentCache:
@@ -138,5 +125,5 @@ class AgentCache:
     def _dependencies(self, depends_on: Sequence[Any]) -> list[Any]:
         if isinstance(depends_on, str | bytes):
             raise UsageError("depends_on must be a list of keys")
-        store, keys = _Store(self._progress), self._progress.keys
+        store, keys = self._progress.core, self._progress.keys
         return [(store, keys.full(one)) if isinstance(one, str) else one for one in depends_on]

@@ -21,7 +21,7 @@ from quorate.consistency.events.event import (
     from_row,
     to_row,
 )
-from quorate.consistency.events.local_writer import Written
+from quorate.consistency.events.local_writer import Written, last_present
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.events.reader import EventIdIndex
@@ -57,30 +57,6 @@ class Turns:
     ) -> None:
         self.writing = writing
         self.mine = mine
-
-
-class AgentKeys(Keys):
-    """The keys of a log within the agent's state. `log` is the name that the agent uses."""
-
-    def __init__(self, log: str, prefix: str) -> None:
-        super().__init__(log)
-        self._full = full = Keys(prefix + log)
-        self.prefix, self.strands, self.head = full.prefix, full.strands, full.head
-
-    def event(self, strand: str, number: int) -> str:
-        return self._full.event(strand, number)
-
-    def event_id(self, event_id: str) -> str:
-        return self._full.event_id(event_id)
-
-    def copies(self, event_id: str) -> str:
-        return self._full.copies(event_id)
-
-    def strong_id(self, event_id: str) -> str:
-        return f"{self.prefix}j\0{event_id}"
-
-    def snapshot(self, fold: str, slot: int) -> str:
-        return self._full.snapshot(fold, slot)
 
 
 class _Group:
@@ -180,7 +156,7 @@ class ActivationStrand:
     """
 
     def __init__(
-        self, progress: Progress, storage: AgentLogStorage, keys: AgentKeys, copies: EventIdIndex
+        self, progress: Progress, storage: AgentLogStorage, keys: Keys, copies: EventIdIndex
     ) -> None:
         self._copies = copies
         self._progress = progress
@@ -234,20 +210,8 @@ class ActivationStrand:
         return buffer is not None and self._keys.strands in buffer.drafts
 
     def _next(self) -> int:
-        """Return the next number, after the committed events and those of this turn.
-
-        The last committed number is found by exponential search.
-        """
-        at = self._end
-        if self._has(at + 1):
-            step = 1
-            while self._has(at + step * 2):
-                step *= 2
-            low, high = at + step, at + step * 2
-            while high - low > 1:
-                middle = (low + high) // 2
-                low, high = (middle, high) if self._has(middle) else (low, middle)
-            at = low
+        """Return the next number, after the committed events and those of this turn."""
+        at = last_present(self._has, self._end)
         buffer = self._storage.turns.mine()
         mine = {} if buffer is None else buffer.puts
         self._end = at
@@ -264,7 +228,7 @@ class ActivationStrand:
 class StrongRecords:
     """The strong strand. Its events are strong records that the turn's fenced commit writes."""
 
-    def __init__(self, progress: Progress, storage: AgentLogStorage, keys: AgentKeys) -> None:
+    def __init__(self, progress: Progress, storage: AgentLogStorage, keys: Keys) -> None:
         self._progress = progress
         self._storage = storage
         self._keys = keys
@@ -360,7 +324,7 @@ class AgentLogs:
                 raise LimitExceeded(f"{LOGS_MAX} logs of this agent are open already")
             progress = self._progress
             storage = AgentLogStorage(progress, self._settling, self._reads, self._turns)
-            keys = AgentKeys(name, progress.keys.prefix)
+            keys = Keys(name, progress.keys.prefix)
             parts = LogParts(storage, name)
             parts.keys = keys
             parts.strong = cast(Any, StrongRecords(progress, storage, keys))

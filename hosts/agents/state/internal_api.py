@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quorate.consistency.events.event import STRONG
+from quorate.consistency.events.event import Keys as LogKeys
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.state.agent_state import AgentState
-from quorate.hosts.agents.state.event_logs import AgentKeys
 from quorate.hosts.agents.state.options import WriteSpec
 from quorate.hosts.agents.state.quota import check_usage
 from quorate.hosts.model.turn import current_turn
@@ -25,6 +25,6 @@ async def size_after_turn(state: AgentState) -> int:
 
 def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:
     """In a turn: delete events of a strong log. Its readers must not ask for them again."""
-    buffer, keys = state._writing(log), AgentKeys(log, state._keys.prefix)
+    buffer, keys = state._writing(log), LogKeys(log, state._keys.prefix)
     for number in numbers:
         buffer.put(keys.event(STRONG, number), None, WriteSpec("strong"))

@@ -51,19 +51,17 @@ def machine_of(make: Callable[..., Crdt]) -> type[RuleBasedStateMachine]:
 
         @rule(one=WHO, two=WHO, a=WHAT, b=SMALL, c=WHAT, d=SMALL)
         def race(self, one: int, two: int, a: int, b: int, c: int, d: int) -> None:
-            """Two equal replicas diverge, one collects garbage, and then they merge."""
+            """Two equal replicas diverge and then they merge."""
             self.scenario.sync(one, two)
             self.scenario.sync(two, one)
             self.scenario.operate(one, a, b, 1)
             self.scenario.operate(two, c, d, 1)
-            self.scenario.collect(two)
             self.scenario.sync(one, two)
 
         @rule(to=WHO, number=NUMBER)
         def late(self, to: int, number: int) -> None:
-            """The newer delta first, and a collection between the two."""
+            """The newer delta first."""
             self.scenario.deliver(to, number)
-            self.scenario.collect(to)
             self.scenario.deliver(to, number + 1)
 
         @rule(who=WHO)
@@ -79,10 +77,6 @@ def machine_of(make: Callable[..., Crdt]) -> type[RuleBasedStateMachine]:
                 self.scenario.sync(other, who)
             self.scenario.forget(who)
             self.scenario.operate(who, a, b, 2)
-
-        @rule(who=WHO)
-        def collect(self, who: int) -> None:
-            self.scenario.collect(who)
 
         @rule()
         def laws(self) -> None:

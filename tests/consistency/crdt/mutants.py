@@ -61,13 +61,6 @@ class SetForgettingContext(OrSet):
         return changed
 
 
-class SetForgettingOnCollect(OrSet):
-    """Collecting closes all gaps, not only those below the stable cut."""
-
-    def collect(self, stable: Mapping[int, int]) -> bool:
-        return super().collect(dict.fromkeys(self.context.spans, 1 << 60))
-
-
 class SetInArrivalOrder(OrSet):
     """The wire form follows the order of insertion."""
 
@@ -104,17 +97,6 @@ class TwoPhaseAddingAgain(TwoPhaseSet):
         return [decode_value(e[1:]) for e in sorted(self.elements) if e[:1] == b"+"]
 
 
-class TwoPhaseCollectedEarly(TwoPhaseSet):
-    """Collecting drops the marks of removed elements."""
-
-    def collect(self, stable: Mapping[int, int]) -> bool:
-        for element, dots in list(self.elements.items()):
-            if element[:1] == b"-":
-                for dot in dots:
-                    self.drop_dot(*dot)
-        return super().collect(stable)
-
-
 class CounterTakingMaxOfSums(PnCounter):
     """Joining two versions of an entry keeps the larger total."""
 
@@ -132,18 +114,6 @@ class CounterAddingTotals(GCounter):
             return False
         self.dots[actor][seq] = (max(mine[0], theirs[0]), mine[1] + theirs[1], *mine[2:])
         return True
-
-
-class CounterCollectedEarly(PnCounter):
-    """Collecting drops entries that were reset: a concurrent increment brings the old total back,
-    or is lost."""
-
-    def collect(self, stable: Mapping[int, int]) -> bool:
-        for actor, held in list(self.dots.items()):
-            for first, entry in list(held.items()):
-                if entry[0] == entry[2]:
-                    self.drop_dot(actor, first)
-        return super().collect(stable)
 
 
 class CounterResetByDots(GCounter):

@@ -1,8 +1,8 @@
 """Simulates one key on a few hosts, and checks the CRDT invariants after each step.
 
 The caller can drop, duplicate and reorder deltas, and merge whole states. Hosts can be wiped
-(becoming a new actor), drop their copy (remaining the same actor), and collect garbage at the
-stable cut. `LawBroken` names the violated invariant.
+(becoming a new actor), or drop their copy (remaining the same actor).
+`LawBroken` names the violated invariant.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from quorate.consistency.versions.context import CausalContext
 from quorate.core.codec import dumps, loads
 from quorate.core.errors import UsageError
 from tests.consistency.crdt.model import COUNTERS, Id, Model, seen
-from tests.consistency.versions.vector import meet
 
 Op = tuple[str, list[Any]]
 NESTED = ("pn_counter", "or_set", "lww_register", "or_map", "sequence")
@@ -45,7 +44,6 @@ class Host:
         self.seq = 0
         self.model = Model(crdt.kind)
         self.ops: set[Id] = set()
-        self.collected = False
         self.forgot: set[Id] | None = None
         """The host's own operations at the time it dropped its copy. Until it has them again, it
         accepts a copy only from a host that has them all.
@@ -133,7 +131,6 @@ class Scenario:
         self._merge(host, self.read(self.data(other.crdt)))
         host.model.absorb(other.model)
         host.ops |= other.ops
-        host.collected |= other.collected
         host.forgot = None
         self.check(host)
 
@@ -149,14 +146,6 @@ class Scenario:
         if all(own <= other.ops and other.forgot is None for other in others):
             host.crdt, host.model, host.ops = self.make(), Model(self.kind), set()
             host.forgot = own
-
-    def collect(self, who: int) -> None:
-        host = self.hosts[who]
-        shown = host.crdt.value()
-        host.collected = True
-        host.crdt.collect(meet([self._applied(other) for other in self.hosts]))
-        held("collecting shows nothing", host.crdt.value() == shown)
-        self.check(host)
 
     # --- invariants -------------------------------------------------------------------------------
 
@@ -201,10 +190,9 @@ class Scenario:
             for two in self.hosts:
                 if one.ops != two.ops or one.forgot is not two.forgot:
                     continue
-                if one.crdt.context == two.crdt.context or not (one.collected or two.collected):
-                    same = self.data(one.crdt) == self.data(two.crdt)
-                    held("equal updates, equal bytes", same)
-                    held("equal updates, equal values", one.crdt.value() == two.crdt.value())
+                same = self.data(one.crdt) == self.data(two.crdt)
+                held("equal updates, equal bytes", same)
+                held("equal updates, equal values", one.crdt.value() == two.crdt.value())
 
     def end(self) -> None:
         """Merge all pairs of hosts, and check that they converge on the model's value."""
@@ -218,9 +206,6 @@ class Scenario:
         held("converged", len({self.data(host.crdt) for host in self.hosts}) == 1)
         values = [host.crdt.value() for host in self.hosts]
         held("converged values", all(value == values[0] for value in values))
-        for who in range(len(self.hosts)):
-            self.collect(who)
-        held("converged after collecting", len({self.data(h.crdt) for h in self.hosts}) == 1)
 
     # --- helpers ----------------------------------------------------------------------------------
 
@@ -263,15 +248,6 @@ class Scenario:
         before = self.data(host.crdt)
         changed = host.crdt.merge(other)
         held("merge says whether it changed", changed == (self.data(host.crdt) != before))
-
-    def _applied(self, host: Host) -> dict[int, int]:
-        found: dict[int, int] = {}
-        for actor, seqs in self.made.items():
-            for seq in seqs:
-                if (actor, seq) not in host.ops:
-                    break
-                found[actor] = seq
-        return found
 
     def _is_refused(self, model: Model, op: str, args: list[Any]) -> bool:
         if self.kind != "or_map" or op != "update":

@@ -74,7 +74,6 @@ def test_spoilt_bytes_are_refused_or_are_a_crdt(kind: str, seed: int) -> None:
     good.merge(found)
     found.merge(good)
     decode(good.wire()).value()
-    good.collect(dict.fromkeys(good.context.actors(), 100))
 
 
 def nested_map(depth: int) -> list[Any]:

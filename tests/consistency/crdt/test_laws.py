@@ -1,6 +1,4 @@
-"""Every CRDT type keeps its invariants under loss, duplication, reordering, wipes and
-collection.
-"""
+"""Every CRDT type keeps its invariants under loss, duplication, reordering and wipes."""
 
 from __future__ import annotations
 

@@ -62,21 +62,6 @@ def test_contexts_have_an_intersection_and_a_difference(
     assert read(alone) == dots - others
 
 
-@settings(max_examples=300, deadline=None, derandomize=True)
-@given(INTERVALS, st.dictionaries(st.integers(1, 3), st.integers(0, 20)))
-def test_close_fills_only_gaps_that_end_at_or_below_the_cut(
-    intervals: list[tuple[int, int, int]], cut: dict[int, int]
-) -> None:
-    context, dots = build(intervals)
-    wanted = set(dots)
-    for actor, start in {(a, s) for a, s in dots if (a, s - 1) not in dots}:
-        if start - 1 <= cut.get(actor, 0):
-            wanted |= {(actor, seq) for seq in range(1, start)}
-    changed = context.close(cut)
-    assert read(context) == wanted and changed == (wanted != dots)
-    assert CausalContext.from_wire(context.wire()) == context
-
-
 def test_the_usual_context_is_small() -> None:
     context = CausalContext()
     context.add_interval(1 << 52, 0, 100_000)
