@@ -6,7 +6,7 @@ from quorate.core.machine.agents.agent_rows import CHILD, LINK, WATCHED, WATCHER
 from quorate.core.machine.expiry import DEADLINE
 from quorate.core.machine.kv import HEADER, stored_key
 from quorate.core.machine.store import KV
-from quorate.hosts.admin.metrics import _Collector
+from quorate.hosts.admin.metrics import _Collector, _host_families
 
 
 def kv_count(machine):
@@ -50,4 +50,6 @@ def monitored_by(machine, watcher):
 
 def exposition(host, names=None):
     """Render the metrics, without those of the admin API and of stalled work."""
-    return generate_latest(_Collector(host, {**host.statistics(), "admin": {}}, names, None))
+    return generate_latest(
+        _Collector(_host_families(host, {**host.statistics(), "admin": {}}, names, None))
+    )

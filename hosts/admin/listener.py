@@ -66,18 +66,9 @@ async def bind(host: str, port: int) -> list[socket.socket]:
 
 
 def _listening(family: int, target: tuple[Any, ...]) -> socket.socket:
-    sock = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        sock.setblocking(False)
-        keep_from_children(sock)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        sock.bind(target)
-        sock.listen(BACKLOG)
-    except OSError:
-        sock.close()
-        raise
+    sock = socket.create_server(target, family=family, backlog=BACKLOG)
+    sock.setblocking(False)
+    keep_from_children(sock)
     return sock
 
 
@@ -203,16 +194,14 @@ class Listener:
         # The transport now owns the socket. Closing it here too could close a reused descriptor.
         visit.opening = asyncio.current_task()
         try:
-            if self.tls is None:
-                await self._loop.connect_accepted_socket(lambda: visit, sock)
-            else:
-                await self._loop.connect_accepted_socket(
-                    lambda: visit,
-                    sock,
-                    ssl=self.tls(),
-                    ssl_handshake_timeout=TLS_S,
-                    ssl_shutdown_timeout=TLS_S,
-                )
+            tls, seconds = (None, None) if self.tls is None else (self.tls(), TLS_S)
+            await self._loop.connect_accepted_socket(
+                lambda: visit,
+                sock,
+                ssl=tls,
+                ssl_handshake_timeout=seconds,
+                ssl_shutdown_timeout=seconds,
+            )
         except (OSError, TimeoutError) as error:  # Includes ssl.SSLError.
             self.client_connections.leave(visit)
             reason = str(error) or type(error).__name__

@@ -79,7 +79,8 @@ async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response
         host.runtime.disk.refresh()
     found = await _statistics_of(host)
     queues = found.get("agents", {}).pop("queues", {})
-    text = generate_latest(_Collector(host, {**found, "admin": http.app[COUNTS]()}, names, stalled))
+    families = _host_families(host, {**found, "admin": http.app[COUNTS]()}, names, stalled)
+    text = generate_latest(_Collector(families))
     text += await _queue_exposition(queues, host.id, names)
     return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
 
@@ -93,52 +94,40 @@ async def _queue_exposition(queues: Mapping[str, Any], host: str, names: str | N
         statistics = {"agents": {"queues": page}}
         samples = list(metric_names.current(statistics))
         for family in (*_families(samples, host), *_former(statistics, samples, host, names)):
-            text = generate_latest(_Family(family))
+            text = generate_latest(_Collector([family]))
             parts = families.setdefault(family.name, [])
             parts.append(text.split(b"\n", 2)[2] if parts else text)  # HELP and TYPE come once
     return b"".join(part for parts in families.values() for part in parts)
 
 
-class _Family(Collector):
-    def __init__(self, family: Metric) -> None:
-        self._family = family
-
-    def collect(self) -> Iterable[Metric]:
-        return (self._family,)
-
-
 class _Collector(Collector):
-    def __init__(
-        self,
-        host: Host,
-        statistics: Mapping[str, Any],
-        names: str | None,
-        stalled: Mapping[str, Any] | None,
-    ) -> None:
-        self._stalled = stalled
-        self._status = status_of(host)
-        self._statistics = statistics
-        self._names = names
+    def __init__(self, families: Iterable[Metric]) -> None:
+        self._families = families
 
     def collect(self) -> Iterable[Metric]:
-        statistics, host = self._statistics, str(self._status["host"])
-        methods = statistics.get("agents", {}).get("methods", ())
-        samples = [*_status_samples(self._status), *metric_names.current(statistics)]
-        samples += [sample for row in methods for sample in _method_samples(row)]
-        if self._stalled:
-            samples.append(("quorate_runs_suspended", (), self._stalled["suspended"]))
-            samples.append(("quorate_agents_without_class", (), self._stalled["without_class"]))
-        yield from _families(samples, host)
-        for name, row in statistics.get("latency", {}).items():
-            yield _histogram(name, ("host",), {(host,): row})
-        if lines := statistics.get("overload", {}).get("lines"):
-            waits = {(host, name): line["latency"] for name, line in lines.items()}
-            yield _histogram("wait", ("host", "line"), waits)
-        if methods:
-            rows = {(host, row["kind"], row["method"]): row for row in methods}
-            yield _histogram("method", ("host", "class", "method"), rows)
-        yield from ProcessCollector(registry=None).collect()
-        yield from _former(statistics, samples, host, self._names)
+        return self._families
+
+
+def _host_families(
+    host: Host, statistics: Mapping[str, Any], names: str | None, stalled: Mapping[str, Any] | None
+) -> Iterable[Metric]:
+    methods = statistics.get("agents", {}).get("methods", ())
+    samples = [*_status_samples(status_of(host)), *metric_names.current(statistics)]
+    samples += [sample for row in methods for sample in _method_samples(row)]
+    if stalled:
+        samples.append(("quorate_runs_suspended", (), stalled["suspended"]))
+        samples.append(("quorate_agents_without_class", (), stalled["without_class"]))
+    yield from _families(samples, host.id)
+    for name, row in statistics.get("latency", {}).items():
+        yield _histogram(name, ("host",), {(host.id,): row})
+    if lines := statistics.get("overload", {}).get("lines"):
+        waits = {(host.id, name): line["latency"] for name, line in lines.items()}
+        yield _histogram("wait", ("host", "line"), waits)
+    if methods:
+        rows = {(host.id, row["kind"], row["method"]): row for row in methods}
+        yield _histogram("method", ("host", "class", "method"), rows)
+    yield from ProcessCollector(registry=None).collect()
+    yield from _former(statistics, samples, host.id, names)
 
 
 def _former(

@@ -66,13 +66,7 @@ def problem(error: QuorateError, leader: Mapping[str, Any] | None = None) -> dic
     """
     # Clients recognize a failed comparison by the problem type of its base class.
     name = "Refused" if type(error) is errors.CompareFailed else type(error).__name__
-    body: dict[str, Any] = {
-        "type": f"urn:quorate:problem:{slug(name)}",
-        "title": title(name),
-        "status": outcome_status(error),
-        "detail": str(error),
-        "outcome": error.outcome,
-    }
+    body = plain(outcome_status(error), name, str(error), outcome=error.outcome)
     if isinstance(error, errors.Compacted):
         body["oldest_revision"] = error.oldest_revision
     if isinstance(error, errors.OutcomeUnknown) and error.request_id:
@@ -83,15 +77,9 @@ def problem(error: QuorateError, leader: Mapping[str, Any] | None = None) -> dic
         body["run"] = error.run
     if isinstance(error, errors.SessionLost) and error.session_token:
         body["session_token"] = base64.urlsafe_b64encode(error.session_token).decode("ascii")
-    known = _leader_of(error)
-    hint = leader or ({"host": known} if known else None)
-    if hint is not None and isinstance(error, errors.Unavailable):
-        body["leader"] = dict(hint)
+    if isinstance(error, errors.Unavailable) and (leader or error.leader):
+        body["leader"] = dict(leader or {"host": error.leader})
     return body
-
-
-def _leader_of(error: QuorateError) -> str | None:
-    return error.leader if isinstance(error, errors.Unavailable) else None
 
 
 def plain(status: int, name: str, detail: str, **more: Any) -> dict[str, Any]:

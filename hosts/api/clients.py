@@ -9,17 +9,12 @@ from msgspec import Struct
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Limit, Unanswered
+from quorate.hosts.api.fields import PageRequest, Unanswered
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import Command, Operation
 from quorate.hosts.api.pagination import Page, first_of
 
 SECTION = "Host and cluster"
-
-
-class ListClients(Struct):
-    after: After = ""
-    limit: Limit = LIST_ITEMS_MAX
 
 
 class Client(Struct):
@@ -52,7 +47,7 @@ def _show(body: Any, args: object) -> str:
     missing={"python": "This is a diagnostic. `request` lists them."},
     response=Clients,
 )
-async def list_clients(call: Call, request: ListClients) -> dict[str, Any]:
+async def list_clients(call: Call, request: PageRequest) -> dict[str, Any]:
     """List the connected clients of all hosts.
 
     `unanswered` names the hosts whose clients are missing from the list.

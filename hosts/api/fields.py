@@ -154,3 +154,8 @@ def plain(response: Any) -> Any:
     if isinstance(response, list) and items and isinstance(items[0], Struct):
         return [plain(item) for item in items]
     return items
+
+
+class PageRequest(Struct):
+    after: After = ""
+    limit: Limit = LIST_ITEMS_MAX

@@ -7,18 +7,13 @@ from typing import Annotated, Any, Literal
 from msgspec import Struct
 
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Limit
+from quorate.hosts.api.fields import PageRequest
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import Command, Operation
 from quorate.hosts.api.pagination import Page, first_of
 
 SECTION = "Keys, names and locks"
-
-
-class ListGuards(Struct):
-    after: After = ""
-    limit: Limit = LIST_ITEMS_MAX
 
 
 def _list_command(kind: str) -> Command:
@@ -49,7 +44,7 @@ class RateLimits(Page):
     response=RateLimits,
     waits=False,
 )
-async def list_limits(call: Call, request: ListGuards) -> dict[str, Any]:
+async def list_limits(call: Call, request: PageRequest) -> dict[str, Any]:
     """List rate limits with their options and their current use.
 
     The list is this host's copy, which may be stale.
@@ -84,7 +79,7 @@ class CircuitBreakers(Page):
     response=CircuitBreakers,
     waits=False,
 )
-async def list_breakers(call: Call, request: ListGuards) -> dict[str, Any]:
+async def list_breakers(call: Call, request: PageRequest) -> dict[str, Any]:
     """List circuit breakers with their options and their state.
 
     The list is this host's copy, which may be stale.

@@ -22,6 +22,7 @@ from quorate.hosts.api.fields import (
     Amount,
     Empty,
     Limit,
+    PageRequest,
     Seconds,
     Time,
     Unanswered,
@@ -258,11 +259,6 @@ async def show_queue(call: Call, request: OneQueue) -> dict[str, Any]:
     return await call.host.survey.queues.one(call.host.queue(request.name).name, call.timeout / 2)
 
 
-class ListActivity(Struct):
-    after: After = ""
-    limit: Limit = LIST_ITEMS_MAX
-
-
 class QueueActivities(Page):
     queues: list[QueueActivity]
     unanswered: Unanswered
@@ -276,7 +272,7 @@ class QueueActivities(Page):
     ),
     response=QueueActivities,
 )
-async def activity(call: Call, request: ListActivity) -> dict[str, Any]:
+async def activity(call: Call, request: PageRequest) -> dict[str, Any]:
     """List the queues that have jobs or workers, with their options and worker counts.
 
     `unserved` names the stages that have ready jobs and no worker.

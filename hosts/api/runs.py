@@ -24,6 +24,7 @@ from quorate.hosts.api.fields import (
     Header,
     Limit,
     Object,
+    PageRequest,
     Seconds,
     Time,
     Value,
@@ -579,11 +580,6 @@ Every = Annotated[Seconds | Word, Meta(description=_EVERY), _EVERY]
 ScheduleName = Annotated[str, "The schedule's name"]
 
 
-class ListSchedules(Struct):
-    after: After = ""
-    limit: Limit = LIST_ITEMS_MAX
-
-
 class Schedule(Struct):
     name: str
     agent: str
@@ -613,7 +609,7 @@ class Schedules(Page):
     ),
     response=Schedules,
 )
-async def list_schedules(call: Call, request: ListSchedules) -> dict[str, Any]:
+async def list_schedules(call: Call, request: PageRequest) -> dict[str, Any]:
     """List schedules, sorted by name.
 
     `next` is the Unix time of a schedule's next run.

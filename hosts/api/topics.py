@@ -23,6 +23,7 @@ from quorate.hosts.api.fields import (
     Header,
     Limit,
     Object,
+    PageRequest,
     Positive,
     Seconds,
     Time,
@@ -61,11 +62,6 @@ class OneTopic(Struct):
 # --- Topics and their retention -------------------------------------------------------------------
 
 
-class ListTopics(Struct):
-    after: After = ""
-    limit: Limit = LIST_ITEMS_MAX
-
-
 class Topics(Page):
     topics: list[str]
 
@@ -82,7 +78,7 @@ def _show_topics(body: Any, args: object) -> str:
     missing={"python": "A program names the topics that it uses; the list is for operators."},
     response=Topics,
 )
-async def list_topics(call: Call, request: ListTopics) -> Object:
+async def list_topics(call: Call, request: PageRequest) -> Object:
     """List the topics that have messages.
 
     The response has only their names.

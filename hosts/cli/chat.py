@@ -7,19 +7,18 @@ the cluster, so it outlives the command.
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
 import secrets
 import sys
 import threading
 from collections.abc import Iterator
-from concurrent.futures import Future
 from importlib import import_module
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
 from quorate.hosts.api.formatting.escaping import echo, line
 from quorate.hosts.cli.api_urls import path
+from quorate.hosts.cli.blocking import beside
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.standard_input import open_input, read_lines
 
@@ -125,16 +124,7 @@ async def _typed(prompt: str, lines: Iterator[str]) -> str:
     """
     if sys.stdin.isatty():
         echo(prompt, error=True, end="")
-    typed: Future[str] = Future()
-    typed.set_running_or_notify_cancel()
-
-    def read() -> None:
-        try:
-            typed.set_result(next(lines, ""))
-        except OSError:
-            typed.set_result("")
-        except UsageError as error:
-            typed.set_exception(error)
-
-    threading.Thread(target=read, daemon=True).start()
-    return await asyncio.wrap_future(typed)
+    try:
+        return await beside(lambda: next(lines, ""), threading.TIMEOUT_MAX)
+    except OSError:
+        return ""

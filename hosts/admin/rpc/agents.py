@@ -15,10 +15,10 @@ from quorate.core.machine.commands import Policy
 from quorate.core.old_releases import NO_MESSAGE_OPTION, Unsupported
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
+from quorate.core.tasks import retrieve_error
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.messaging.cancellation import nobody_heard
 from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter
 from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
@@ -109,7 +109,7 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
     sent = call.host.runtime.agents.parts.calls.ask(name, method, args, kwargs, options)
     answer = sent.future
     assert answer is not None
-    answer.add_done_callback(nobody_heard)
+    answer.add_done_callback(retrieve_error)
     try:
         await asyncio.wait([answer])
     except asyncio.CancelledError:
