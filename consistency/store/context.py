@@ -57,16 +57,8 @@ class StoreDependencies:
     on_fatal: Callable[[BaseException], None]
 
 
-def _nobody(peer: str) -> None:
-    return None
-
-
 def _all_heard(partition: int, replicas: int) -> frozenset[str]:
     return frozenset()
-
-
-def _everything(partition: int, replicas: int) -> bool:
-    return True
 
 
 Listener = Callable[[str, str], None]
@@ -130,9 +122,9 @@ class StoreContext(ReplicaHooks):
         self._listeners: dict[str, PrefixIndex[Listener]] = {}
         self.conflict_listeners: dict[str, Callable[[Conflict], None]] = {}
         """By store."""
-        self.sync_needed: Callable[[str], None] = _nobody
+        self.sync_needed: Callable[[str], None] = lambda peer: None
         """Requests anti-entropy with a peer whose log lacks updates that this host needs."""
-        self.ready: Callable[[int, int], bool] = _everything
+        self.ready: Callable[[int, int], bool] = lambda partition, replicas: True
         """(partition, replica count): whether this host has all of that shard."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """The members that were unreachable when a shard moved here. Their data may be missing."""
@@ -152,6 +144,7 @@ class StoreContext(ReplicaHooks):
         self._replica = replica
         replica.merger.pinned = self._pinned
         replica.writer.is_hidden = self.hidden.before_write
+        replica.writer.space = self.group.space
         replica.writer.check_caller = self.group.own_loop.check
         self.placement, self.epoch = replica.placement, replica.key_owners.epoch
 
@@ -390,6 +383,14 @@ class StoreContext(ReplicaHooks):
         self.context.on_fatal(error)
 
     # --- other notifications ----------------------------------------------------------------------
+
+    def on_deleted(self, store: str) -> None:
+        """Stop replicating a deleted store, and pass its listeners to its successor."""
+        self.replica.retire(store)
+        if store in self._listeners:
+            self._listeners[self.catalog.storage_name(store)] = self._listeners.pop(store)
+        self.notification.notify()
+        self.conflict_notifier.notify()
 
     def on_strong_applied(self) -> None:
         """Wake waiting calls after this host has applied more of the group's log."""

@@ -18,22 +18,21 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
 import aiohttp
-from aiohttp.abc import ResolveResult
+from aiohttp.abc import AbstractResolver, ResolveResult
 
 from quorate.core import platform, typed
 from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
-from quorate.core.forks import keep_from_children
 from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
-from quorate.core.wire.outbound import look_up, prepare
+from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket
 from quorate.core.wire.tls import explain_failures
 from quorate.hosts.client import frames
 from quorate.hosts.client.auth_failures import RejectedHosts
@@ -41,6 +40,7 @@ from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 
 CLOSE_S = 0.2
+ASK_AGAIN_S = 0.1
 LEARNED_ADDRESSES_MAX = 64
 REFUSALS = {
     401: "the token is missing or was rejected: get a valid admin token, and pass it as token=",
@@ -150,10 +150,12 @@ class Connection:
         self.peers: list[Address] | None = None
         """The other members, once this one has named them over a direct connection."""
         self.leaving = asyncio.Event()
+        self.silent = asyncio.Event()
+        """Set while a pulse is overdue and nothing else arrives either."""
         self.grace_s = 0.0
         """How long the host still answers after `leaving` was set."""
         self.successor: Connection | None = None
-        """The connection to the leader, if that is why `leaving` was set."""
+        """The connection to use next: to the leader, or to a host that has lost this one too."""
 
     def accepts(self, body: bytes) -> bool:
         """Return whether the host reads a body of this size. An earlier release would hang up."""
@@ -169,9 +171,9 @@ class Connection:
             return LimitExceeded(f"{error}; {host}, whose limits can be lower: upgrade the hosts")
         return error
 
-    async def ask(self, name: str, timeout_s: float, revision: int) -> object:
-        """Make a call during the handshake, and return its answer or error."""
-        body = pack((revision,), name)
+    async def ask(self, name: str, timeout_s: float, argument: object) -> object:
+        """Make a call before the connection is in use, and return its answer or error."""
+        body = pack((argument,), name)
         await self.send(frames.Request(frames.CALL, 0, int(timeout_s * 1000), name, body))
         return unpack((await self.receive()).body)
 
@@ -196,6 +198,7 @@ class Connection:
                 self.on_revision(reply.revision)
                 continue
             self.frames_heard += 1
+            self.silent.clear()
             if reply.kind == frames.HOSTS:
                 self._on_hosts(
                     *typed.read(unpack(reply.body), tuple[list[Any], list[str]], "hosts")
@@ -243,6 +246,7 @@ class Dialler:
         self, hosts: str, token: str | None, ca: str | Path | None, silence_s: float, discover: bool
     ) -> None:
         self._discover = discover
+        self._resolver = Resolver()
         self._learned: list[Address] = []
         self.refusals = RejectedHosts()
         self._addresses = addresses_of(hosts, tls=ca is not None)
@@ -283,6 +287,35 @@ class Dialler:
             NotCommitted: No host could be used. The message gives the reason for each.
             ConfigError: The same, but at least one host rejected this client's configuration.
         """
+        return self._adopt(await self._search(revision, or_cut_off=or_cut_off, only=only))
+
+    def _adopt(self, connection: Connection) -> Connection:
+        self._last = connection
+        self.group = (connection.identity or Identity()).group or self.group
+        return connection
+
+    async def replace_if_lost(self, present: Connection, revision: int) -> Connection | None:
+        """Connect to another host, and return that connection if the host has lost `present` too.
+
+        A client cannot tell a vanished host from a busy one. The other hosts can, because a busy
+        host sends them heartbeats from a thread.
+        """
+        with suppress(QuorateError, OSError):
+            async with AsyncExitStack() as cleanup:
+                witness = await self._search(revision, or_cut_off=False)
+                cleanup.push_async_callback(witness.close)
+                while present.silent.is_set():
+                    async with asyncio.timeout(self.silence_s):
+                        answer = await witness.ask(
+                            "group.has_lost", self.silence_s, present.host_id
+                        )
+                    if answer is True and present.silent.is_set():
+                        cleanup.pop_all()
+                        return self._adopt(witness)
+                    await asyncio.sleep(ASK_AGAIN_S)
+        return None
+
+    async def _search(self, revision: int, *, or_cut_off: bool, only: str = "") -> Connection:
         failed: dict[Address, Exception] = {}
         addresses = await self._resolved(failed)
         if self._last is not None and self._last.address in addresses:
@@ -292,6 +325,9 @@ class Dialler:
             self._learned = self._last.peers
         named = {str(one) for one in addresses}
         addresses += [one for one in self._learned if str(one) not in named]
+        if (last := self._last) is not None and last.silent.is_set() and last.address in addresses:
+            addresses.remove(last.address)  # it would delay the others by `silence_s`
+            addresses += [last.address] if or_cut_off else []
         if only:
             addresses = [one for one in addresses if str(one) == only]
         refused = False
@@ -301,7 +337,7 @@ class Dialler:
                     async with asyncio.timeout(self.silence_s):
                         found = await self._greeted(address, revision)
                 except (OSError, UnicodeError, aiohttp.ClientError, QuorateError) as error:
-                    failed[address] = _explained(error)
+                    failed[address] = self._explain(address, error)
                     if _is_refusal(error):
                         self.refusals.on_refused(str(address), str(failed[address]))
                         # A certificate need not be valid for an address that was only discovered.
@@ -310,19 +346,23 @@ class Dialler:
                     continue
                 self.refusals.on_connected(str(address))
                 if found.serves or content:
-                    self._last = found
-                    self.group = (found.identity or Identity()).group or self.group
                     return found
                 if self._discover and self._last is None and found.peers:  # they may serve
                     known = {str(one) for one in addresses}
                     addresses += [one for one in found.peers if str(one) not in known]
                 await found.close()
-        reasons = "; ".join(f"{at}: {str(why) or 'no answer'}" for at, why in failed.items())
+        reasons = "; ".join(f"{at}: {why}" for at, why in failed.items())
         self.refusals.on_no_host(asyncio.get_running_loop().time(), refused=refused and or_cut_off)
         is_wrong = any(isinstance(why, ConfigError) for why in failed.values())
         raise (ConfigError if is_wrong else NotCommitted)(f"no host can be reached ({reasons})")
 
+    def _explain(self, address: Address, error: Exception) -> Exception:
+        hint = self._resolver.timeout_hint(address.name)
+        return _explained(error) if str(error) else NotCommitted(f"no answer{hint}")
+
     async def _resolved(self, failed: dict[Address, Exception]) -> list[Address]:
+        for address in (*self._addresses, *self._learned):  # slow lookups then overlap
+            self._resolver.refresh(address.name)
         found: list[Address] = []
         for address in self._addresses:
             if not address.many:
@@ -330,16 +370,19 @@ class Dialler:
                 continue
             try:
                 async with asyncio.timeout(self.silence_s):
-                    rows = await look_up(asyncio.get_running_loop(), address.name, address.port)
-                found += [address._replace(ip=str(row[4][0])) for row in rows]
-            except (OSError, UnicodeError) as error:
-                failed[address] = error
+                    ips = await self._resolver.resolve(address.name)
+                found += [address._replace(ip=ip) for ip in ips]
+            except OSError as error:
+                failed[address] = self._explain(address, error)
         return found
 
     async def _greeted(self, address: Address, revision: int) -> Connection:
         if self._http is None:
             connector = aiohttp.TCPConnector(
-                resolver=_Resolver(), use_dns_cache=False, socket_factory=_socket
+                resolver=_AiohttpResolver(self._resolver),
+                use_dns_cache=False,
+                happy_eyeballs_delay=NEXT_ADDRESS_S,
+                socket_factory=new_socket,
             )
             self._http = aiohttp.ClientSession(connector=connector, middlewares=(_no_redirect,))
         if address.tls and self._tls is None:
@@ -386,21 +429,23 @@ class Dialler:
             await self._last.close()
         if self._http is not None:
             await self._http.close()
+        await self._resolver.close()
 
 
-class _Resolver(aiohttp.ThreadedResolver):
-    """Also resolves names while the interpreter exits; see `look_up`."""
+class _AiohttpResolver(AbstractResolver):
+    def __init__(self, resolver: Resolver) -> None:
+        self._resolver = resolver
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
-        with suppress(RuntimeError):
-            return await super().resolve(host, port, family)
-        rows = await look_up(asyncio.get_running_loop(), host, port)
         return [
-            ResolveResult(hostname=host, host=ip, port=port, family=ip_family, proto=proto, flags=0)
-            for ip_family, _, proto, _, (ip, *_) in rows
+            ResolveResult(hostname=host, host=ip, port=port, family=family_of(ip), proto=0, flags=0)
+            for ip in await self._resolver.resolve(host)
         ]
+
+    async def close(self) -> None:
+        """Do nothing, because the `Dialler` owns the resolver."""
 
 
 def _tls_context(ca: str | Path | None) -> ssl.SSLContext:
@@ -409,13 +454,6 @@ def _tls_context(ca: str | Path | None) -> ssl.SSLContext:
 
 
 _system_tls_context = cache(_tls_context)  # loading the system's authorities is slow
-
-
-def _socket(found: tuple[Any, ...]) -> socket.socket:
-    made = socket.socket(*found[:3])
-    keep_from_children(made)
-    prepare(made)  # calls then wait in the client, where they can be refused or dropped
-    return made
 
 
 async def _no_redirect(
@@ -446,6 +484,8 @@ def _explained(error: Exception) -> Exception:
         return ConfigError(str(error.certificate_error))
     if isinstance(error, aiohttp.ClientConnectorSSLError):
         return NotCommitted(str(cast("OSError", error).strerror))
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        return error.os_error
     if isinstance(error, aiohttp.ServerDisconnectedError):
         return NotCommitted("it closed the connection (if it serves HTTPS, use https:// or ca=)")
     if isinstance(error, aiohttp.ClientResponseError):
