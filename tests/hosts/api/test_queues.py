@@ -21,14 +21,14 @@ WRITES = {
 
 
 @scenario
-async def test_the_operations_need_the_role_operate_and_valid_fields() -> None:
+async def test_the_operations_need_the_role_application_and_valid_fields() -> None:
     async with (
         hosts(admin_tokens=TOKENS) as cluster,
         quorate.connect(ports(cluster), token=TOKENS["operate"], **PATIENT) as writer,
         quorate.connect(ports(cluster), token=TOKENS["read"], **PATIENT) as reader,
     ):
         for name, fields in WRITES.items():
-            with pytest.raises(quorate.Forbidden, match="needs the role 'operate'"):
+            with pytest.raises(quorate.Forbidden, match="needs the role 'application'"):
                 await reader.request(name, name="q", **fields)
             await writer.request(name, name="q", **fields)
         for call in (reader.queue("q").purge, reader.queue("q").delete):
