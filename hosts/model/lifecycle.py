@@ -42,8 +42,6 @@ class LifecycleEvent(Enum):
 
     STARTED = "started"
     """Its start hooks succeeded."""
-    CALLED = "called"
-    """A message arrived for a passive agent."""
     IDLE = "idle"
     LEAVES = "leaves"
     """A move to another host begins."""
@@ -52,7 +50,6 @@ class LifecycleEvent(Enum):
     MOVED = "moved"
     BROKE = "broke"
     """Its hooks raised, or it was found unhealthy."""
-    RETRIED = "retried"
     STOPS = "stops"
     STOPPED = "stopped"
     LOST = "lost"
@@ -65,12 +62,10 @@ TABLE: Final[dict[tuple[Status, LifecycleEvent], Status]] = {
     (S.STARTING, H.STARTED): S.ACTIVE,
     (S.STARTING, H.BROKE): S.FAILED,
     (S.ACTIVE, H.IDLE): S.PASSIVE,
-    (S.PASSIVE, H.CALLED): S.STARTING,
     (S.ACTIVE, H.LEAVES): S.MIGRATING,
     (S.MIGRATING, H.STAYS): S.ACTIVE,
     (S.MIGRATING, H.MOVED): S.GONE,
     (S.ACTIVE, H.BROKE): S.FAILED,
-    (S.FAILED, H.RETRIED): S.STARTING,
     **{
         (status, H.STOPS): S.STOPPING
         for status in (S.STARTING, S.ACTIVE, S.PASSIVE, S.MIGRATING, S.FAILED)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from quorate.core.errors import QuorateError
@@ -26,55 +27,32 @@ class Writes(Protocol):
     def rollback(self) -> None: ...
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Turn:
-    """One turn. `level` is the consistency that the caller requested, or None."""
+    """One turn."""
 
-    __slots__ = (
-        "activation",
-        "buffer",
-        "chain",
-        "closed",
-        "committing",
-        "in_user_code",
-        "interrupted_at",
-        "level",
-        "marks",
-        "message",
-        "on_closed",
-        "shared",
-        "started_at",
-        "stopped",
-        "until",
-        "waits_for",
-    )
-
-    def __init__(
-        self, activation: ActivationProtocol, message: Message, started_at: float, *, shared: bool
-    ) -> None:
-        self.activation = activation
-        self.message = message
-        self.shared = shared
-        self.level: str | None = message.level
-        self.chain: tuple[str, ...] = (*message.chain, activation.name)
-        """The agents that wait for this turn, and its own agent. Its asks carry this chain."""
-        self.buffer: Writes | None = None
-        self.marks: list[Mark] = []
-        self.on_closed: list[Callable[[], object]] = []
-        """Called when the turn is over, however it ended."""
-        self.closed = False
-        self.in_user_code = False
-        """The method or hook has started and has not returned."""
-        self.committing = False
-        """Whether its commit is in flight, so that an interruption leaves the outcome unknown."""
-        self.stopped: QuorateError | None = None
-        """Why it is being stopped from outside. Its changes are then discarded."""
-        self.started_at = started_at
-        self.until = 0.0
-        """When it will be interrupted, in monotonic seconds; 0 means never."""
-        self.interrupted_at = 0.0
-        """When it was interrupted for taking too long, in monotonic seconds, or 0."""
-        self.waits_for: dict[str, int] = {}
-        """Agent -> the number of replies that this turn awaits from it."""
+    activation: ActivationProtocol
+    message: Message
+    started_at: float
+    shared: bool
+    buffer: Writes | None = None
+    # Subscripted factories would slow every turn.
+    marks: list[Mark] = field(default_factory=list)
+    on_closed: list[Callable[[], object]] = field(default_factory=list)
+    """Called when the turn is over, however it ended."""
+    closed: bool = False
+    in_user_code: bool = False
+    """The method or hook has started and has not returned."""
+    committing: bool = False
+    """Whether its commit is in flight, so that an interruption leaves the outcome unknown."""
+    stopped: QuorateError | None = None
+    """Why it is being stopped from outside. Its changes are then discarded."""
+    until: float = 0.0
+    """When it will be interrupted, in monotonic seconds; 0 means never."""
+    interrupted_at: float = 0.0
+    """When it was interrupted for taking too long, in monotonic seconds, or 0."""
+    waits_for: dict[str, int] = field(default_factory=dict)
+    """Agent -> the number of replies that this turn awaits from it."""
 
     def close(self) -> None:
         """Close the turn and run its `on_closed` callbacks."""

@@ -91,7 +91,7 @@ class Activations:
         self.pace = TurnGate(self.context.loop, self.now)
         self.mailboxes = LineStatistics()
         has_threads = isinstance(self.context.group.clock, SystemClock)  # the simulator has none
-        self.pools = Pools(self.context.loop, self.now, self.classes.pools, threads=has_threads)
+        self.pools = Pools(self.context.loop, self.now, self.classes.pools, has_threads)
         self.crashes = Crashes(self.context, self.bindings, self.lease)
         self.may_act = self.lease.valid
         self.wait_valid = self.lease.wait_valid

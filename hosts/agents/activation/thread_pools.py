@@ -13,6 +13,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextvars import copy_context
+from dataclasses import dataclass
 from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
@@ -180,26 +181,21 @@ def _outcome(job: _Job) -> tuple[bool, Any]:
         return False, error
 
 
+@dataclass(eq=False, repr=False)
 class Pools:
     """The thread pools of one host.
 
-    `wanted` has the pool sizes that classes declare. `threads` is False in the simulator, where
+    `wanted` has the pool sizes that classes declare. `has_threads` is False in the simulator, where
     blocking methods run on the event loop.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        now: Callable[[], float],
-        wanted: Mapping[str, int],
-        *,
-        threads: bool,
-    ) -> None:
+    loop: asyncio.AbstractEventLoop
+    now: Callable[[], float]
+    _wanted: Mapping[str, int]
+    has_threads: bool
+
+    def __post_init__(self) -> None:
         self.lines = LineStatistics()
-        self.now = now
-        self.loop = loop
-        self._wanted = wanted
-        self.has_threads = threads
         self._pools: dict[str, Pool] = {}
 
     async def run(self, options: PoolOptions, body: Callable[[], Any], user: PoolAgent) -> Any:

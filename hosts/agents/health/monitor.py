@@ -218,8 +218,9 @@ class HealthMonitor:
         if not (seen.suspect or copies or asks):
             return
         work = partial(self._check, activation, seen, copies and not activation.degraded)
+        done = partial(self._on_checked, activation, seen)
         try:
-            activation.post(work, label="check_state", done=partial(self._on_checked, seen))
+            activation.post(work, label="check_state", done=done)
         except QuorateError:
             return
         seen.checking = True
@@ -239,17 +240,14 @@ class HealthMonitor:
         await self.backups.take(activation)
         seen.backed_up_commits = activation.commits + 1  # including this turn
 
-    def _on_checked(self, seen: _MonitoredAgent, error: BaseException | None) -> None:
-        seen.checking = False
-        for activation, other in self._seen.items():
-            if other is seen:
-                seen.checked_turns = activation.turns
-                if error is not None:
-                    self.context.on_problem(
-                        f"agent {activation.name!r}: its state was not checked: "
-                        f"{describe_error(error)}"
-                    )
-                return
+    def _on_checked(
+        self, activation: Activation, seen: _MonitoredAgent, error: BaseException | None
+    ) -> None:
+        seen.checking, seen.checked_turns = False, activation.turns
+        if error is not None and self._seen.get(activation) is seen:
+            self.context.on_problem(
+                f"agent {activation.name!r}: its state was not checked: {describe_error(error)}"
+            )
 
     # --- remedies ---------------------------------------------------------------------------------
 
@@ -278,7 +276,7 @@ class HealthMonitor:
         if "on_cleanup" not in activation.cls.overrides:
             return
         try:
-            activation.post(_cleaned_up, label="on_cleanup")
+            activation.post(lambda agent: agent.on_cleanup(), label="on_cleanup")
         except QuorateError:
             return  # the agent is leaving
 
@@ -326,10 +324,6 @@ def _has_check(activation: Activation) -> bool:
 
 def _is_checked(activation: Activation) -> bool:
     return activation.cls.cls.backup_s is not None or _has_check(activation)
-
-
-async def _cleaned_up(agent: AgentHooks) -> None:
-    await agent.on_cleanup()
 
 
 async def _restored(backups: StateCopies, why: str, agent: AgentHooks) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -183,27 +184,20 @@ class AskRetry:
             future.set_exception(error)
 
 
+@dataclass(eq=False, repr=False)
 class AskRetries:
     """The retried calls of one host or client.
 
     `ask` sends one attempt. `release` gets the `release_name` of each ID that is no longer needed.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        rng: Random,
-        timeout_s: float,
-        ask: Ask,
-        interceptor: Interceptor,
-        release: Callable[[list[str]], None],
-    ) -> None:
-        self._release = release
-        self._loop = loop
-        self._rng = rng
-        self._timeout_s = timeout_s
-        self._ask, self._interceptor = ask, interceptor
-        self._calls: set[AskRetry] = set()
+    _loop: asyncio.AbstractEventLoop
+    _rng: Random
+    _timeout_s: float
+    _ask: Ask
+    _interceptor: Interceptor
+    _release: Callable[[list[str]], None]
+    _calls: set[AskRetry] = field(default_factory=set[AskRetry])
 
     def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> AskRetry:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""

@@ -266,10 +266,10 @@ class Calls:
                     "longer be sure that it runs the agent; nothing was sent"
                 )
             if kind == "ask" and not turn.closed:
-                message.chain = turn.chain
-                if len(turn.chain) >= wire.CHAIN_NAMES_MAX:
+                message.chain = (*turn.message.chain, turn.activation.name)
+                if len(message.chain) >= wire.CHAIN_NAMES_MAX:
                     raise CircularAsk(
-                        f"the chain of nested calls is too long: {len(turn.chain)} agents are "
+                        f"the chain of nested calls is too long: {len(message.chain)} agents are "
                         "waiting for each other"
                     )
                 message.turn = turn

@@ -331,13 +331,10 @@ class GuaranteedSender:
         if len(self._room) >= LINES_KNOWN_MAX:
             del self._room[next(iter(self._room))]
         if room_bytes <= 0 and (now := self._group.clock.monotonic()) >= recount_at:
-            room_bytes, recount_at, start = LINE_BYTES_MAX, now, ""
-            while page := self._group.machine.kv_range(
-                prefix=line, start=start, ns=AGENT_MESSAGES, limit=PAGE_ROWS
-            ):
-                room_bytes -= sum(len(row.value) + MESSAGE_BYTES for row in page)
-                recount_at += RECOUNT_PER_ROW_S * len(page)
-                start = page[-1].key + "\0"
+            room_bytes, recount_at = LINE_BYTES_MAX, now
+            for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, step=PAGE_ROWS):
+                room_bytes -= len(row.value) + MESSAGE_BYTES
+                recount_at += RECOUNT_PER_ROW_S
         self._room[line] = room_bytes - size_bytes, recount_at
         return room_bytes > 0
 

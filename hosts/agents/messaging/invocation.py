@@ -123,15 +123,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         calls, _, _, options = self._to
         if self._pieces is None:
             self._pieces = calls.runs.known(self._started.run, options).pieces(after=self.cursor)
-        limit = asyncio.timeout((options or {}).get("timeout"))
-        try:
-            with OutcomeTracker(may_be_applied=True):  # the run has started
-                async with limit:
-                    return await anext(self._pieces)
-        except TimeoutError:
-            if limit.expired():
-                raise self._started from None
-            raise
+        return await wait_for_run(anext(self._pieces), self._started, options)
 
     def _open(self) -> Stream:
         calls, name, method, proxy_options = self._to
@@ -170,3 +162,18 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             warnings.warn(text, RuntimeWarning, stacklevel=2, source=self)
         elif isinstance(self._running, Stream):
             self._running.drop()
+
+
+async def wait_for_run(
+    work: Awaitable[Any], started: RunStarted, options: dict[str, Any] | None
+) -> Any:
+    """Wait for the output of a run. Raises `started` at the call's timeout."""
+    limit = asyncio.timeout((options or {}).get("timeout"))
+    try:
+        with OutcomeTracker(may_be_applied=True):  # the run has started
+            async with limit:
+                return await work
+    except TimeoutError:
+        if limit.expired():
+            raise started from None
+        raise

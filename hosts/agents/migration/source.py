@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -99,7 +100,7 @@ class MigrationSource:
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
         self._tasks = TaskSet(self.context.group.own_loop, "move")
-        self.on_step: Callable[[str, str], None] = _nothing
+        self.on_step: Callable[[str, str], None] = lambda name, step: None
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
         self._stopped = False
         self.context.group.requests.handle(MOVE, self._on_move)
@@ -374,16 +375,11 @@ class MigrationSource:
             activation.take_back()
             activation.resume()
         self.inbox.stays(name)
-        self._answer_forget(to, name, record.life)
+        self._spawn(self._tell_forget(to, name, record.life))
 
-    def _answer_forget(self, to: str, name: str, life: int) -> None:
-        async def tell() -> None:
-            try:
-                await self._group.requests.ask(to, FORGET, [name, life], CALL_TIMEOUT_S)
-            except QuorateError:
-                return  # the target drops it when the agent is next bound elsewhere
-
-        self._spawn(tell())
+    async def _tell_forget(self, to: str, name: str, life: int) -> None:
+        with suppress(QuorateError):  # the target drops it when the agent is next bound elsewhere
+            await self._group.requests.ask(to, FORGET, [name, life], CALL_TIMEOUT_S)
 
     def on_rebound(self, activation: Activation, record: AgentRecord) -> None:
         """Handle a later binding of an agent that is active here."""
@@ -419,7 +415,3 @@ class MigrationSource:
             "moving": len(self._moving),
             **{f"{name}_total": count for name, count in self._counts.items()},
         }
-
-
-def _nothing(name: str, step: str) -> None:
-    return None

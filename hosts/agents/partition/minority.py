@@ -85,7 +85,7 @@ class Minority:
     def policy_of(self, record: AgentRecord) -> str:
         cls = self.classes.get(record.kind)
         of_class = "pause_minority" if cls is None else cls.cls.partition
-        return policies.policy_of(spec_of(record.spec).partition, of_class)
+        return spec_of(record.spec).partition or of_class
 
     # --- losing the majority ----------------------------------------------------------------------
 
@@ -98,8 +98,8 @@ class Minority:
         for activation in list(self.activations.live.values()):
             if home_of(activation.name) is not None or activation.degraded:
                 continue
-            policy = policies.policy_of(activation.spec.partition, activation.cls.cls.partition)
-            if policies.goes_on(policy):
+            policy = activation.spec.partition or activation.cls.cls.partition
+            if policy != "pause_minority":
                 self._go_on(activation, policy, stands_in=False)
             else:
                 self._refuse_waiting(activation)
@@ -108,7 +108,7 @@ class Minority:
         wall = self.context.group.clock.wall()
         self._detached[activation.name] = _DetachedActivation(activation, wall, stands_in=stands_in)
         activation.degraded = True
-        activation.read_only = not policies.may_write(policy)
+        activation.read_only = policy != "split_brain"
         activation.nudge()
 
     def _refuse_waiting(self, activation: Activation) -> None:
@@ -128,7 +128,7 @@ class Minority:
 
         Returns None if the agent's policy is to pause, or if no reachable host can run it.
         """
-        if not self.context.cut_off() or not policies.goes_on(self.policy_of(record)):
+        if not self.context.cut_off() or self.policy_of(record) == "pause_minority":
             return None
         able = [
             row.id
@@ -186,7 +186,7 @@ class Minority:
         self.kept.append(
             MinorityReport(
                 activation.name,
-                policies.policy_of(activation.spec.partition, activation.cls.cls.partition),
+                activation.spec.partition or activation.cls.cls.partition,
                 self.context.host_id,
                 activation.epoch,
                 one.since,

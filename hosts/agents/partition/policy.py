@@ -1,4 +1,4 @@
-"""The partition policies of agents, as pure functions.
+"""The partition policies of agents, and the choice of a stand-in.
 
 policy           on the side without a majority
 pause_minority   no turn starts; callers get `Partitioned`
@@ -11,21 +11,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-
-
-def policy_of(own: str, of_class: str) -> str:
-    """Return the agent's own policy, or else that of its class."""
-    return own or of_class
-
-
-def goes_on(policy: str) -> bool:
-    """Whether the agent answers on a host that reaches no majority."""
-    return policy != "pause_minority"
-
-
-def may_write(policy: str) -> bool:
-    """Return whether the agent may make eventual and CRDT writes without a majority."""
-    return policy == "split_brain"
 
 
 def stand_in(name: str, bound_to: str, reached: Iterable[str]) -> str | None:

@@ -1,7 +1,7 @@
 """This host's view of the hosts on which agents can be placed.
 
 It combines the Raft group's host rows and counts, the hosts' load reports and the local connection
-state, and passes them to `choose`. Views are rebuilt after a change, but at most every `LOADS_S`
+state, and passes them to `find`. Views are rebuilt after a change, but at most every `LOADS_S`
 for load changes. A choice is counted immediately, before the group applies it.
 """
 
@@ -18,7 +18,7 @@ from quorate.hosts.agents.placement.host_views import HostView
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy, demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.agents.placement.selection import HostPool, choose
+from quorate.hosts.agents.placement.selection import HostPool, no_room
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.context import AgentContext
 
@@ -95,16 +95,16 @@ class Candidates:
 
     def choose(self, name: str, demand: Requirements, without: Collection[str] = ()) -> HostView:
         """Choose a host for an agent, and count the agent there. Raises `ClusterAtCapacity`."""
-        pool, counts = self.snapshot()
-        found = choose(name, demand, pool, counts, where=self.where, without=without)
-        self.occupancy.expect(name, found.lease, demand)
-        self.choices += 1
+        if (found := self.find(name, demand, without)) is None:
+            raise no_room(name, demand, *self.snapshot(), without)
         return found
 
-    def find(self, name: str, demand: Requirements) -> HostView | None:
+    def find(
+        self, name: str, demand: Requirements, without: Collection[str] = ()
+    ) -> HostView | None:
         """Like `choose`, but return None if no host has room."""
         pool, counts = self.snapshot()
-        found = pool.find(name, demand, counts, where=self.where)
+        found = pool.find(name, demand, counts, where=self.where, without=without)
         if found is not None:
             self.occupancy.expect(name, found.lease, demand)
             self.choices += 1

@@ -17,7 +17,7 @@ The agent's ranking then picks the first host that is below its share:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from math import log
 from typing import Final
@@ -105,7 +105,10 @@ class HostPool:
         where: Where = nowhere,
         without: Collection[str] = (),
     ) -> HostView | None:
-        """Like `choose`, but return None if no host has room."""
+        """Choose the host for an agent, or None. The caller must count it with `counts.take`.
+
+        `where` locates other agents, for hints. `without` lists hosts to exclude.
+        """
         fitting = self.fitting(demand, counts)
         if without:
             fitting = [one for one in fitting if one.id not in without]
@@ -118,28 +121,13 @@ class HostPool:
         return _first(point(name), fitting, counts).view
 
 
-def choose(
-    name: str,
-    demand: Requirements,
-    hosts: HostPool | Sequence[HostView],
-    counts: Counts,
-    *,
-    where: Where = nowhere,
-    without: Collection[str] = (),
-) -> HostView:
-    """Choose the host for an agent. The caller must count it with `counts.take`.
-
-    `where` locates other agents, for hints. `without` lists hosts to exclude. Raises
-    `ClusterAtCapacity`, which states what each host lacks.
-    """
-    pool = hosts if isinstance(hosts, HostPool) else HostPool(hosts)
-    found = pool.find(name, demand, counts, where=where, without=without)
-    if found is None:
-        what = f"agent {name!r} ({demand.kind!r} version {demand.version})" if demand.kind else name
-        raise ClusterAtCapacity(
-            f"no host has room for {what}: {explain(pool, demand, counts, without)}"
-        )
-    return found
+def no_room(
+    name: str, demand: Requirements, pool: HostPool, counts: Counts, without: Collection[str] = ()
+) -> ClusterAtCapacity:
+    """Return the error for an agent that fits nowhere. It states what each host lacks."""
+    what = f"agent {name!r} ({demand.kind!r} version {demand.version})" if demand.kind else name
+    reasons = explain(pool, demand, counts, without)
+    return ClusterAtCapacity(f"no host has room for {what}: {reasons}")
 
 
 # --- requirements ---------------------------------------------------------------------------------

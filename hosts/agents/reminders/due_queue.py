@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -18,33 +19,28 @@ Key = str | int
 STALE_MIN_ROWS: Final = 64
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Delivery:
     """One piece of work."""
 
-    __slots__ = (
-        *("at_ms", "due_ms", "failures", "key", "name", "running"),
-        *("guard", "life", "suspect", "undelivered", "why_dead"),
-    )
-
-    def __init__(self, name: str, key: Key, due_ms: int) -> None:
-        self.name = name
-        self.key = key
-        self.due_ms = due_ms
-        """The due time stored in the Raft group. A different due time is a different delivery."""
-        self.at_ms = due_ms
-        """The time of the next attempt."""
-        self.life = 0
-        """Identifies its agent. 0 until the stored count of failures has been read."""
-        self.failures = 0
-        """Consecutive failures of the agent's own code."""
-        self.why_dead = ""
-        """If set, the next turn makes it a dead letter with this reason, and runs no user code."""
-        self.undelivered = 0
-        """Consecutive infrastructure failures."""
-        self.running = False
-        self.suspect = False
-        """It was due when its agent was taken over, so it may have crashed the last host."""
-        self.guard: Guard | None = None
+    name: str
+    key: Key
+    due_ms: int
+    """The due time stored in the Raft group. A different due time is a different delivery."""
+    at_ms: int
+    """The time of the next attempt."""
+    life: int = 0
+    """Identifies its agent. 0 until the stored count of failures has been read."""
+    failures: int = 0
+    """Consecutive failures of the agent's own code."""
+    why_dead: str = ""
+    """If set, the next turn makes it a dead letter with this reason, and runs no user code."""
+    undelivered: int = 0
+    """Consecutive infrastructure failures."""
+    running: bool = False
+    suspect: bool = False
+    """It was due when its agent was taken over, so it may have crashed the last host."""
+    guard: Guard | None = None
 
     def __repr__(self) -> str:
         return f"<Delivery {self.name!r} {self.key!r} due {self.due_ms}>"
@@ -92,7 +88,7 @@ class DueQueue:
             if present.due_ms == due_ms:
                 return
             self.remove(name, key)
-        delivery = Delivery(name, key, due_ms)
+        delivery = Delivery(name, key, due_ms, at_ms=due_ms)
         self._rows.setdefault(name, {})[key] = delivery
         self._count += 1
         self._push(delivery)

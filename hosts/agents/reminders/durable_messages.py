@@ -9,7 +9,7 @@ place. Every message is therefore handled or dead-lettered, and a dead letter ca
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -100,18 +100,12 @@ class DurableMessages(Deliveries):
 
     # --- lines ------------------------------------------------------------------------------------
 
-    def _rows(self, prefix: str, start: str, limit: int = PAGE_ROWS) -> Iterator[KvRecord]:
-        while page := self._group.machine.kv_range(
-            prefix=prefix, start=start, ns=AGENT_MESSAGES, limit=limit
-        ):
-            yield from page
-            start, limit = page[-1].key + "\0", PAGE_ROWS
-
     def _next(self, line: str) -> str | None:
         """Return the key of the first pending message in a line."""
         over = self._over.pop(line, "")
         found: str | None = None
-        for row in self._rows(line, over + "\0" if over else "", limit=2):
+        start = over + "\0" if over else ""
+        for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, start=start, step=2):
             if waits(row.value):
                 found = row.key
                 break
@@ -249,7 +243,7 @@ class DurableMessages(Deliveries):
 
     async def _tidy_messages(self, name: str, lives: bool) -> None:
         over: list[str] = []
-        for row in self._rows(f"{name}*", ""):
+        for row in self._group.machine.kv_rows(f"{name}*", AGENT_MESSAGES, step=PAGE_ROWS):
             message = read_message(row.value)
             if message is None:
                 over.append(row.key)
@@ -337,7 +331,7 @@ class DurableMessages(Deliveries):
 async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: DurableMessage) -> None:
     activation: Any = turn.activation
     turn.message.sender = Sender(message.host, message.sender, message.epoch)
-    turn.level = message.level
+    turn.message.level = message.level
     method = activation.cls.method(message.method)
     args, kwargs = decode_call(message.body)
     if method.signature is not None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import inspect
 import math
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import clock, tracing
@@ -27,27 +28,20 @@ TIMERS_PER_AGENT_MAX: Final = 1024
 Work = Callable[[], Awaitable[object] | object]
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Timer:
     """A handle for one timer."""
 
-    __slots__ = (
-        *("_timers", "activation", "at", "carried", "every_s"),
-        *("over", "planned", "turns", "work"),
-    )
-
-    def __init__(
-        self, timers: Timers, activation: Activation, work: Work, at: float, every_s: float | None
-    ) -> None:
-        self._timers = timers
-        self.activation = activation
-        self.work = work
-        self.carried: tracing.Carried = None
-        self.at = at
-        """When it is due (monotonic)."""
-        self.every_s = every_s
-        self.planned: clock.Timer | None = None
-        self.turns = 0
-        self.over = False
+    _timers: Timers
+    activation: Activation
+    work: Work
+    at: float
+    """When it is due (monotonic)."""
+    every_s: float | None
+    carried: tracing.Carried = None
+    planned: clock.Timer | None = None
+    turns: int = 0
+    over: bool = False
 
     def cancel(self) -> None:
         """Stop the timer, so that none of its turns starts afterwards. Safe to call twice."""
@@ -97,8 +91,7 @@ class Timers:
             )
         first_s = after if after is not None else every
         assert first_s is not None
-        made = Timer(self, activation, work, self._now() + first_s, every)
-        made.carried = carried
+        made = Timer(self, activation, work, self._now() + first_s, every, carried)
         own[made] = None
         self._counts["set"] += 1
         self._plan(made)

@@ -19,8 +19,8 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
 from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.public_api import PublicApi
-from quorate.core.retry import OutcomeTracker, Retry
-from quorate.hosts.agents.messaging.invocation import Invocation, StartChild
+from quorate.core.retry import Retry
+from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, taken_out
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.call_scopes import current_scope
@@ -410,15 +410,7 @@ class Runs(PublicApi):
 
     async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any:
         """Wait for the result of a call that started a run. Raises `RunStarted` at its timeout."""
-        limit = asyncio.timeout((options or {}).get("timeout"))
-        try:
-            with OutcomeTracker(may_be_applied=True):  # the run has started
-                async with limit:
-                    return await self.known(started.run, options)
-        except TimeoutError:
-            if limit.expired():
-                raise started from None
-            raise
+        return await wait_for_run(self.known(started.run, options), started, options)
 
     def list(
         self,

@@ -555,9 +555,9 @@ class AgentState(PublicApi, TypedKeys):
 
     def _level(self) -> str:
         turn = current_turn.get()
-        if turn is None or turn.level is None or turn.activation is not self._holder:
+        if turn is None or turn.message.level is None or turn.activation is not self._holder:
             return self._consistency
-        return turn.level
+        return turn.message.level
 
     def _writing(self, key: str) -> TurnBuffer:
         """Return the current turn's buffer. Raises `UsageError` if the turn cannot write."""

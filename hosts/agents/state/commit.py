@@ -63,10 +63,6 @@ def is_message(row: Row) -> bool:
     return row[0] == AGENT_MESSAGES
 
 
-def _nothing(step: str) -> None:
-    return None
-
-
 class Committer:
     """Commits the turns of one activation. Tests inject faults with `on_step(step)`."""
 
@@ -82,7 +78,7 @@ class Committer:
         self._pause = pause
         self._plane = progress.plane
         self._core = progress.core
-        self.on_step: Callable[[str], None] = _nothing
+        self.on_step: Callable[[str], None] = lambda step: None
         self.is_sending = False
         """Whether a strong commit is in flight."""
 

@@ -117,7 +117,7 @@ class User:
 
 
 async def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_not() -> None:
-    pools = Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True)
+    pools = Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, has_threads=True)
     for stays in (True, False):
         gate, user = threading.Event(), User()
         turn = asyncio.create_task(pools.run(PoolOptions("p", None), gate.wait, user))
@@ -138,7 +138,7 @@ async def test_an_agent_that_stays_waits_for_its_thread_and_one_that_left_does_n
 
 async def test_a_burst_waits_for_a_thread() -> None:
     pools, user = (
-        Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, threads=True),
+        Pools(asyncio.get_running_loop(), time.monotonic, {"p": 1}, has_threads=True),
         User(),
     )
     gate = threading.Event()

@@ -18,7 +18,7 @@ def walk(*happenings: LifecycleEvent) -> Status:
 
 
 def test_the_lifecycle_leads_from_start_to_stop() -> None:
-    assert walk(H.STARTED, H.IDLE, H.CALLED, H.STARTED, H.STOPS, H.STOPPED) is S.GONE
+    assert walk(H.STARTED, H.IDLE, H.STOPS, H.STOPPED) is S.GONE
 
 
 def test_a_move_that_is_given_up_leaves_the_agent_where_it_is() -> None:

@@ -5,24 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.hosts.agents.api.agents import PARTITIONS
 from quorate.hosts.agents.partition import policy as policies
 
 HOSTS = st.sets(st.sampled_from("abcdefg"), min_size=1)
-
-
-def test_the_table_of_policies() -> None:
-    table = {p: (policies.goes_on(p), policies.may_write(p)) for p in PARTITIONS}
-    assert table == {
-        "pause_minority": (False, False),
-        "degraded": (True, False),
-        "split_brain": (True, True),
-    }
-
-
-def test_an_agent_may_have_a_policy_of_its_own() -> None:
-    assert policies.policy_of("", "degraded") == "degraded"
-    assert policies.policy_of("split_brain", "degraded") == "split_brain"
 
 
 @given(st.text(min_size=1), st.sampled_from("abcdefg"), HOSTS)

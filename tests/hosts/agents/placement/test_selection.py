@@ -10,7 +10,7 @@ from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView, Load
 from quorate.hosts.agents.placement.requirements import Requirements, demand
-from quorate.hosts.agents.placement.selection import HostPool, choose, rank
+from quorate.hosts.agents.placement.selection import HostPool, no_room, rank
 from tests.hosts.agents.placement.scenes import ANY, check_bound, host, hosts, names, place_all
 
 
@@ -23,6 +23,12 @@ def chosen(what: Requirements, views: list[HostView], counts: Counts | None = No
         choose(name, what, pool, counts, where=lambda agent: where.get(agent, "")).id
         for name in names(100)
     }
+
+
+def choose(name, what, pool, counts, without=(), **options):
+    if (found := pool.find(name, what, counts, without=without, **options)) is None:
+        raise no_room(name, what, pool, counts, without)
+    return found
 
 
 ABC = [host("a"), host("b"), host("c")]
@@ -167,7 +173,7 @@ def test_the_first_choice_is_the_highest_rank() -> None:
     pool = HostPool([host("a"), host("b", load=Load(0.7)), *hosts(5)])
     for name in names(300):
         best = max(pool.hosts, key=lambda one: rank(name, one))
-        assert choose(name, ANY, pool, Counts()).id == best.id
+        assert pool.find(name, ANY, Counts()).id == best.id
 
 
 # --- no eligible host -----------------------------------------------------------------------------
@@ -187,7 +193,7 @@ def test_the_refusal_names_what_each_host_lacks() -> None:
         host("g", classes=two, labels=east, capacity={"memory_mb": 300}),
     ]
     with pytest.raises(ClusterAtCapacity) as caught:
-        choose("x", what, views, Counts())
+        choose("x", what, HostPool(views), Counts())
     assert str(caught.value) == (
         "no host has room for agent 'x' ('shop' version 2): it needs 500 memory_mb; a draining, "
         "b not reachable, c has no class 'shop', d has version 1 of class 'shop', "
@@ -197,14 +203,14 @@ def test_the_refusal_names_what_each_host_lacks() -> None:
 
 def test_a_host_to_leave_is_named_as_such() -> None:
     with pytest.raises(ClusterAtCapacity, match="a is the agent's current host"):
-        choose("x", ANY, [host("a")], Counts(), without=("a",))
+        choose("x", ANY, HostPool([host("a")]), Counts(), without=("a",))
 
 
 def test_no_hosts_at_all() -> None:
     with pytest.raises(ClusterAtCapacity, match="no host runs agents"):
-        choose("x", ANY, [], Counts())
+        choose("x", ANY, HostPool([]), Counts())
 
 
 def test_a_long_list_of_hosts_is_cut() -> None:
     with pytest.raises(ClusterAtCapacity, match="and 38 more"):
-        choose("x", ANY, hosts(50, draining=True), Counts())
+        choose("x", ANY, HostPool(hosts(50, draining=True)), Counts())

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import point
-from quorate.hosts.agents.placement.selection import HostPool, choose
+from quorate.hosts.agents.placement.selection import HostPool
 from tests.hosts.agents.placement.scenes import ANY, hosts, names
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -25,7 +25,7 @@ def all_choices() -> list[str]:
     pool, counts = HostPool(hosts(7)), Counts()
     found: list[str] = []
     for name in names(300):
-        view = choose(name, ANY, pool, counts)
+        view = pool.find(name, ANY, counts)
         counts.take(view.lease, ANY)
         found.append(view.id)
     return found

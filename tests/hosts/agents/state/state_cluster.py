@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any
 
 from quorate import Cluster, Host
@@ -42,7 +43,7 @@ class Turn:
     def __init__(self, holder: Holder, *, shared: bool = False, level: str | None = None) -> None:
         self.activation = holder
         self.shared = shared
-        self.level = level
+        self.message = SimpleNamespace(level=level)
         self.closed = False
         self.buffer: Any = None
         self.marks: list[list[Any]] = []
