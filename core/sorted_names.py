@@ -79,20 +79,16 @@ class SortedNames:
             place = 0
 
     def count(self, prefix: str) -> int:
-        """Count the names that start with `prefix`, scanning only their first and last chunk."""
-        found = 0
-        for at in range(self._chunk_of(prefix), len(self._chunks)):
-            chunk = self._chunks[at]
-            if chunk and chunk[0].startswith(prefix) and chunk[-1].startswith(prefix):
-                found += len(chunk)
-                continue
-            some = sum(1 for name in chunk if name.startswith(prefix))
-            if not some and found:
-                break
-            found += some
-            if chunk and not chunk[-1].startswith(prefix) and chunk[-1] > prefix:
-                break
-        return found
+        """Count the names that start with `prefix`, searching only their first and last chunk."""
+
+        def head(name: str) -> str:
+            return name[: len(prefix)]
+
+        chunks = self._chunks[self._chunk_of(prefix) : bisect_right(self._firsts, prefix, key=head)]
+        if not chunks:
+            return 0
+        end = sum(map(len, chunks[:-1])) + bisect_right(chunks[-1], prefix, key=head)
+        return end - bisect_left(chunks[0], prefix)
 
     def containing(self, text: str, after: str = "") -> Iterator[str]:
         """Yield the names after `after` that contain `text`. Do not modify the set meanwhile."""

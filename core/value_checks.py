@@ -15,6 +15,17 @@ from uuid import UUID  # tidy-ok: the type only, no id is made here
 
 from quorate.core.errors import UsageError  # tidy-ok: errors lie below everything
 
+JSON_TYPES: Final[dict[str, tuple[type, ...]]] = {
+    "null": (type(None),),
+    "boolean": (bool,),
+    "integer": (int,),
+    "number": (int, float),
+    "string": (str,),
+    "array": (list, tuple),
+    "object": (dict,),
+}
+"""The Python types of each type of JSON Schema."""
+
 INT_BITS_MAX: Final = 4096
 DECIMAL_DIGITS_MAX: Final = 1233
 """This many digits always fit in an integer of `INT_BITS_MAX` bits."""

@@ -446,14 +446,8 @@ class Proposer:
     def _end_unsent(self) -> Ended:
         unsent = [*self.waiting, *(p for p in self.inflight.values() if p.copies == 0)]
         opening = self.session.opening if self.session is not None else None
-        ended: Ended = []
-        for pending in unsent:
-            if pending is opening:
-                continue
-            self.abandon(pending)
-            self.counters.ended_without_answer += 1
-            ended.append((pending, self._no_leader_error()))
-        return ended
+        refused = (pending for pending in unsent if pending is not opening)
+        return self._refuse([(pending, self._no_leader_error()) for pending in refused])
 
     def close(self, unsent: Failure, sent: Failure) -> Ended:
         """Reject new commands, and end the others: with `sent` if a copy is in flight, else

@@ -112,7 +112,6 @@ class Reads:
             read.bucket.pop(read, None)
 
     def on_deadline(self, read: Read) -> None:
-        self._leave(read)
         ending = self._why_no_leader() if self._leader is None else Failure.TIMEOUT_READ
         self._end(read, ending_error(ending, leader=self._leader, detail=self.why_slow()))
 
@@ -138,7 +137,6 @@ class Reads:
         if is_overdue or self.is_removed():
             ending = self._why_no_leader()
             for read in list(self._waiting):
-                self._leave(read)
                 self._end(read, ending_error(ending, detail=self.why_no_leader() or ""))
         self._flush()
         return bool(self._waiting or self._rounds)
@@ -188,7 +186,6 @@ class Reads:
     def _on_refused(self, round_: _Round, refusal: Any) -> None:
         if not row_of(refusal).is_resent:
             for read in list(round_.members):
-                self._leave(read)
                 self._end(read, refusal_error(refusal, leader=self._leader))
             return
         self._hold_until = self.clock.monotonic() + RETRY_PAUSE_S
@@ -200,8 +197,7 @@ class Reads:
         self._waiting = {**round_.members, **self._waiting}
 
     def _end(self, read: Read, error: QuorateError) -> None:
-        if read.bucket is not None:
-            read.bucket.pop(read, None)
+        self._leave(read)
         if not read.waiter.done():
             read.waiter.set_exception(error)
 
@@ -211,7 +207,6 @@ class Reads:
         for round_ in list(self._rounds):
             self._give_up(round_)
         for read in list(self._waiting):
-            self._leave(read)
             self._end(read, ending_error(ending))
 
     def statistics(self) -> dict[str, object]:

@@ -90,18 +90,14 @@ class Send(Protocol):
     def __call__(self, peer: str, message: dict[str, Any], /) -> bool: ...
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _PendingRequest:
-    __slots__ = ("bucket", "id", "method", "peer", "requests", "waiter")
-
-    def __init__(
-        self, requests: PeerRpc, id_: int, peer: str, method: str, waiter: asyncio.Future[Any]
-    ) -> None:
-        self.requests = requests
-        self.id = id_
-        self.peer = peer
-        self.method = method
-        self.waiter = waiter
-        self.bucket: dict[Any, None] | None = None
+    requests: PeerRpc
+    id: int
+    peer: str
+    method: str
+    waiter: asyncio.Future[Any]
+    bucket: dict[Any, None] | None = None
 
     def on_deadline(self, now: float) -> None:
         self.requests.end(

@@ -253,18 +253,19 @@ class KvSpace:
         fx.events += (fx.revision, "kv.delete", ns, key, None, version, lease, b"")
         return version
 
+    def discard(self, ns: str, key: str) -> bool:
+        """Delete a key, and return whether it existed."""
+        stored = stored_key(ns, key)
+        if (data := self._fx.get(KV, stored)) is not None:
+            self.erase(ns, key, stored, data)
+        return data is not None
+
     def on_lease_gone(self, lease: int, stored: bytes) -> None:
         """Delete a key whose lease has ended. Its attachment row is already gone."""
         data = self._get(KV, stored)
         if data is not None and _unpack_from(data)[3] == lease:
             ns, _, key = stored.decode().partition("\0")
-            if self.large.count:
-                self.large.replace(data, b"")
-            fx = self._fx
-            fx.delete(KV, stored)
-            self.count -= 1
-            version = _unpack_from(data)[2]
-            fx.events += (fx.revision, "kv.delete", ns, key, None, version, lease, b"")
+            self.erase(ns, key, stored, data)
 
     def pages(self, ns: str, start: str, stop: str | None) -> Iterator[list[KvRecord]]:
         """Yield a range in pages that fit in memory, even with the largest values."""

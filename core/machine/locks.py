@@ -9,6 +9,7 @@ lease.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final
 
@@ -163,28 +164,18 @@ def holding(line: Iterable[Claimant]) -> Iterator[Claimant]:
 # The state machine's locks and elections: one holder with a token, and a FIFO queue of waiters.
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class LockTable:
     """All locks, or all elections. `kind` prefixes their events."""
 
-    __slots__ = ("_attachment_kind", "_attachments", "_cache", "_fx", "_kind", "_table", "count")
-
-    def __init__(
-        self,
-        fx: WriteBatch,
-        attachments: Attachments,
-        table: str,
-        kind: str,
-        attachment_kind: int,
-        count: int,
-    ) -> None:
-        self._fx = fx
-        self._attachments = attachments
-        self._table = table
-        self._kind = kind
-        self._attachment_kind = attachment_kind
-        self._cache: dict[str, LockQueue] = {}
-        """A cache of long queues, which avoids decoding them for every change."""
-        self.count = count
+    _fx: WriteBatch
+    _attachments: Attachments
+    _table: str
+    _kind: str
+    _attachment_kind: int
+    count: int
+    _cache: dict[str, LockQueue] = field(default_factory=dict[str, LockQueue])
+    """A cache of long queues, which avoids decoding them for every change."""
 
     # --- commands ---------------------------------------------------------------------------------
 

@@ -78,7 +78,7 @@ class LogCompactor:
             return
         log_is_long = 2 * self.node.journal.bytes_since_base > self.node.settings.log_bytes_max
         due = log_is_long or now - self._flushed_at >= FLUSH_INTERVAL_S
-        if (due and self.state.dirty) or self.state.wants_flush:
+        if (due and self.state.dirty) or self.state.store.wants_flush:
             self._flushing = True
             self.state.flush(self._flushed)
         elif (log_is_long or self._keep is not None) and not self.state.dirty:

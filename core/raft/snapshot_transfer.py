@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from quorate.core import codec
 from quorate.core.errors import Overloaded, Stopped, StorageFull, UsageError
@@ -127,7 +128,9 @@ class SnapshotSender:
             self._rewind(transfer, now)
         window = settings.snapshot_chunk_bytes * settings.snapshot_window_chunks
         while transfer.sent - transfer.acked < window and transfer.sent < transfer.size:
-            data = self._state.read(transfer.id, transfer.sent, settings.snapshot_chunk_bytes)
+            data = self._state.snapshots.read(
+                transfer.id, transfer.sent, settings.snapshot_chunk_bytes
+            )
             if not data:
                 progress.snapshot_failed()
                 return
@@ -168,6 +171,7 @@ class SnapshotSender:
             transfer.sent = max(transfer.sent, transfer.acked)
 
 
+@dataclass(eq=False, repr=False)
 class SnapshotReceiver:
     """The follower's side.
 
@@ -175,17 +179,12 @@ class SnapshotReceiver:
     state, and then calls `installed`.
     """
 
-    def __init__(
-        self,
-        node: RaftNode,
-        state: StateAdapter,
-        send: Send,
-        on_verified: Callable[[Snapshot, str], None],
-    ) -> None:
-        self._node = node
-        self._state = state
-        self._send = send
-        self._on_verified = on_verified
+    _node: RaftNode
+    _state: StateAdapter
+    _send: Send
+    _on_verified: Callable[[Snapshot, str], None]
+
+    def __post_init__(self) -> None:
         self._receiving: str | None = None
         self._preparing: str | None = None
         self._from: str | None = None
@@ -223,7 +222,7 @@ class SnapshotReceiver:
             self._receiving = snapshot.id
             if next_offset != offset:
                 return next_offset
-        return self._state.write(snapshot.id, offset, data)
+        return self._state.snapshots.write(snapshot.id, offset, data)
 
     @staticmethod
     def _described(message: Message) -> Snapshot:

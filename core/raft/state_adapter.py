@@ -83,21 +83,6 @@ class StateAdapter:
         """Whether any applied entry is not yet durable."""
         return self._durable[0] < self.machine.applied_index
 
-    @property
-    def wants_flush(self) -> bool:
-        """Whether enough changes have accumulated that a flush should start now."""
-        return self.store.wants_flush
-
-    @property
-    def overloaded(self) -> bool:
-        """Whether the unflushed changes are at their limit, so applying must wait for a flush."""
-        return self.store.overloaded
-
-    @property
-    def entry_writes(self) -> int:
-        """About how many rows the last applied entry wrote or deleted."""
-        return self.machine.entry_writes
-
     def apply(self, index: int, term: int, batches: list[bytes]) -> Results:
         return self.machine.apply(index, term, batches)
 
@@ -157,19 +142,11 @@ class StateAdapter:
         manifest = self.snapshots.latest()
         return None if manifest is None else _from_manifest(manifest)
 
-    def read(self, snapshot_id: str, offset: int, length: int) -> bytes | None:
-        """Read bytes of a local snapshot, or return None if it no longer exists."""
-        return self.snapshots.read(snapshot_id, offset, length)
-
     # --- receiving snapshots ----------------------------------------------------------------------
 
     def begin_receive(self, snapshot: Snapshot) -> int:
         """Start or resume receiving a snapshot, and return the next offset needed."""
         return self.snapshots.begin_receive(_to_manifest(snapshot))
-
-    def write(self, snapshot_id: str, offset: int, data: bytes) -> int:
-        """Write received bytes, and return the next offset needed. Other offsets are ignored."""
-        return self.snapshots.write(snapshot_id, offset, data)
 
     def prepare(
         self, snapshot: Snapshot, done: Callable[[str | None, Exception | None], None]

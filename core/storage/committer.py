@@ -7,9 +7,11 @@ releases the GIL, so puts on a second thread would be very slow beside a busy ev
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import lmdb
 
@@ -33,29 +35,26 @@ class Committer:
         self._folder = folder
         self._faults = faults
         self._open: Transaction | None = None
-        self.thread = IoThread(f"storage {folder.name}", self._do, self._at_end)
+        self.thread = IoThread[Callable[[], object]](
+            f"storage {folder.name}", operator.call, self._at_end
+        )
 
     def begin(self, reply: Reply) -> None:
         """Begin a transaction. None may be open."""
-        self.thread.give((None, False, reply))
+        self.thread.give(lambda: reply(*self._begin(None)))
 
     def commit(self, transaction: Transaction, reply: Reply) -> None:
         """Commit and sync the transaction, then begin the next one."""
-        self.thread.give((transaction, True, reply))
+        self.thread.give(lambda: reply(*self._commit(transaction)))
 
     def abort(self, transaction: Transaction, reply: Reply) -> None:
         """Abort the transaction without beginning another, so that the map can grow."""
-        self.thread.give((transaction, False, reply))
 
-    def _do(self, job: tuple[Transaction | None, bool, Reply]) -> None:
-        transaction, wanted, reply = job
-        if transaction is None:
-            reply(*self._begin(None))
-        elif wanted:
-            reply(*self._commit(transaction))
-        else:
+        def job() -> None:
             self._abort(transaction)
             reply(None, None)
+
+        self.thread.give(job)
 
     def _at_end(self) -> None:
         if self._open is not None:
@@ -90,7 +89,8 @@ class Committer:
 
     def _abort(self, transaction: Transaction) -> None:
         self._open = None
-        _quietly(transaction.abort)
+        with suppress(lmdb.Error):  # a failed commit may have ended it already
+            transaction.abort()
 
 
 def sync_meta_page(env: lmdb.Environment) -> None:
@@ -101,11 +101,3 @@ def sync_meta_page(env: lmdb.Environment) -> None:
     """
     if not platform.DSYNC_IS_DURABLE:
         env.sync(True)
-
-
-def _quietly(end: Callable[[], Any]) -> None:
-    """Call `end`, ignoring the error for a transaction that a failed commit has already ended."""
-    try:
-        end()
-    except lmdb.Error:
-        return

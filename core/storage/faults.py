@@ -6,37 +6,24 @@ from __future__ import annotations
 
 import errno
 import threading
-from typing import Protocol
 
 
-class StorageFaults(Protocol):
-    """Called on the storage thread around every commit that has something to write."""
+class StorageFaults:
+    """Hooks around every commit that has something to write. This base class does nothing."""
 
     def before_commit(self) -> None:
         """Called before any write. May block, or raise `OSError`: ENOSPC is full, others are
         failures.
         """
-        ...
 
     def after_commit(self) -> None:
         """Called after the pages are written. An `OSError` here simulates a failed fsync."""
-        ...
 
 
-class NoFaults:
-    """A healthy disk."""
-
-    def before_commit(self) -> None:
-        return
-
-    def after_commit(self) -> None:
-        return
+NO_FAULTS = StorageFaults()
 
 
-NO_FAULTS = NoFaults()
-
-
-class SwitchedFaults:
+class SwitchedFaults(StorageFaults):
     """Faults that a test can switch on and off from any thread."""
 
     def __init__(self) -> None:

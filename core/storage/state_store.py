@@ -75,7 +75,6 @@ class StateStore:
         self._running = False
         self._flush_waiters: list[Done] = []
         self._waiting: list[Done] = []
-        self._flush_again = False
         self._failure: Exception | None = None
         self._epoch = 0
         self._counts = {"flushes": 0, "flushed_records": 0, "full": 0}
@@ -192,7 +191,7 @@ class StateStore:
 
     # --- flushing ---------------------------------------------------------------------------------
 
-    def flush(self, done: Done | None = None) -> None:
+    def flush(self, done: Done) -> None:
         """Make all writes so far durable in one transaction, then call `done(None)`.
 
         `done(StorageFull)` means that nothing was lost and the flush can be retried. Other errors
@@ -200,16 +199,12 @@ class StateStore:
         turns of the owner, never part of a turn.
         """
         if self._failure is not None:
-            if done is not None:
-                self._scheduler.call_soon(partial(done, self._failure))
+            self._scheduler.call_soon(partial(done, self._failure))
             return
         if self._running:
-            self._flush_again = True
-            if done is not None:
-                self._waiting.append(done)
+            self._waiting.append(done)
             return
-        if done is not None:
-            self._flush_waiters.append(done)
+        self._flush_waiters.append(done)
         self._freeze()
         self._running = True
         if self._frozen is None:
@@ -248,7 +243,7 @@ class StateStore:
         self._running = False
         self._active, self._frozen = Layer(self._names), None
         waiters = self._flush_waiters + self._waiting
-        self._flush_waiters, self._waiting, self._flush_again = [], [], False
+        self._flush_waiters, self._waiting = [], []
         for done in waiters:
             done(Stopped("the state was replaced by a snapshot"))
         return old
@@ -318,14 +313,10 @@ class StateStore:
             self._failure = error
         waiters, self._flush_waiters = self._flush_waiters, []
         waiting, self._waiting = self._waiting, []
-        again, self._flush_again = self._flush_again, False
         for done in waiters:
             done(error)
-        if again:
-            for done in waiting:
-                self.flush(done)
-            if not waiting:
-                self.flush()
+        for done in waiting:
+            self.flush(done)
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -12,6 +12,7 @@ Invariants:
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any
 
 from quorate.core.machine.agents.agent_rows import CHILD, LINK, AgentRows
@@ -29,24 +30,15 @@ from quorate.core.machine.results import LEASE_EXPIRED, NOT_FOUND, Result, faile
 from quorate.core.machine.write_batch import WriteBatch
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class AgentBindings:
     """Applies the start, bind and update commands."""
 
-    __slots__ = ("_attachments", "_deaths", "_fx", "_owners", "_rows")
-
-    def __init__(
-        self,
-        fx: WriteBatch,
-        attachments: Attachments,
-        rows: AgentRows,
-        owners: AgentOwners,
-        deaths: AgentDeaths,
-    ) -> None:
-        self._fx = fx
-        self._attachments = attachments
-        self._rows = rows
-        self._owners = owners
-        self._deaths = deaths
+    _fx: WriteBatch
+    _attachments: Attachments
+    _rows: AgentRows
+    _owners: AgentOwners
+    _deaths: AgentDeaths
 
     def start(self, command: list[Any]) -> Result:
         """Return `[revision, "started" | "existing" | "replaced", record]`.

@@ -49,10 +49,10 @@ from quorate.core.machine.jobs.job_rows import (
 from quorate.core.machine.jobs.queue import Queue, Waiter
 from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_prefix
 from quorate.core.machine.jobs.timers import DueJobs
-from quorate.core.machine.kv import KvSpace, stored_key
+from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
 from quorate.core.machine.results import Result, failure_code
-from quorate.core.machine.store import JOBS, KV
+from quorate.core.machine.store import JOBS
 from quorate.core.machine.write_batch import WriteBatch
 
 Handler = Callable[[list[Any]], Result]
@@ -207,10 +207,7 @@ class JobApplier:
 
     def _leave_outbox(self, name: str, id_: str) -> bool:
         """Delete a job's row in the outbox, and return whether it had one."""
-        stored = stored_key(OUTBOX, key := outbox_key(name, id_))
-        if (data := self._fx.get(KV, stored)) is not None:
-            self._kv.erase(OUTBOX, key, stored, data)
-        return data is not None
+        return self._kv.discard(OUTBOX, outbox_key(name, id_))
 
     def exchange(self, command: list[Any]) -> Result:
         """[revision, the positions of the reports that came too late, the IDs that were taken]"""

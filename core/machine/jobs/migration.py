@@ -15,8 +15,7 @@ from quorate.core.machine import limits
 from quorate.core.machine.argument_checks import integer, text
 from quorate.core.machine.jobs import job_commands, job_rows
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules
-from quorate.core.machine.kv import KvSpace, stored_key
-from quorate.core.machine.store import KV
+from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import WriteBatch
 
 QUEUES: Final = "quorate.queues"
@@ -107,7 +106,7 @@ class LegacyJobs:
     def remove_job(self, queue: str, id_: str) -> None:
         """Delete a job's state and value. `drain` deletes its index rows."""
         for ns in (JOBS, VALUES):
-            self._erase(ns, f"{queue}*{id_}")
+            self._kv.discard(ns, f"{queue}*{id_}")
 
     def drain(self) -> Iterator[tuple[str, str]]:
         """Delete rows for as long as the caller goes on, yielding before each what it belongs to.
@@ -119,15 +118,10 @@ class LegacyJobs:
             page = self._kv.range(ns, self._start, None, limits.SCAN_PAGE_RECORDS)
             for record in page:
                 yield _owner(ns, record.key)
-                self._erase(ns, record.key)
+                self._kv.discard(ns, record.key)
                 self._start = record.key
             if not page:
                 self._emptied, self._start = self._emptied + 1, ""
-
-    def _erase(self, ns: str, key: str) -> None:
-        stored = stored_key(ns, key)
-        if (data := self._fx.get(KV, stored)) is not None:
-            self._kv.erase(ns, key, stored, data)
 
 
 def _owner(ns: str, key: str) -> tuple[str, str]:

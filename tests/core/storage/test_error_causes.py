@@ -16,7 +16,7 @@ import pytest
 
 from quorate.core.errors import CorruptStorage, StorageFailed, StorageFull
 from quorate.core.storage import committer
-from quorate.core.storage.faults import NoFaults
+from quorate.core.storage.faults import StorageFaults
 from quorate.core.storage.file_errors import file_error
 from quorate.core.storage.folder import DATA_FILE, LOCK_FILE
 from tests.core.storage import limited
@@ -94,7 +94,7 @@ def test_files_of_another_user_are_not_damaged(open_place: Path, closed: str) ->
     assert "damaged" not in line
 
 
-class CutShort(NoFaults):
+class CutShort(StorageFaults):
     """A commit ends as LMDB ends one whose write was cut short."""
 
     def before_commit(self) -> None:

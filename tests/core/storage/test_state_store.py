@@ -183,7 +183,7 @@ class OnInbox(VirtualTime):
 def test_a_blocking_flush_makes_all_durable_even_while_another_fills(store: StateStore) -> None:
     for number in range(2000):
         store.put("kv", b"%05d" % number, b"x")
-    store.flush()
+    store.flush(lambda _: None)
     for number in range(1000):
         store.delete("kv", b"%05d" % number)
     store.flush_blocking()
@@ -215,7 +215,7 @@ def test_a_lazy_scan_reads_on_past_many_deleted_records(store: StateStore, rever
                 store.put("kv", key, b"new")
                 model[key] = b"new"
         if number == 1500:
-            store.flush()  # freezes; it does not run on, because nothing runs the scheduler
+            store.flush(lambda _: None)  # freezes; nothing runs the scheduler
     wanted = sorted(model.items(), reverse=reverse)
     for limit in (1, 100, 199, 200, 201, 350, 5000):
         assert store.scan("kv", limit=limit, reverse=reverse) == wanted[:limit]
@@ -257,7 +257,7 @@ def test_the_caller_hears_when_to_flush_and_when_to_wait() -> None:
     assert store.overloaded
     store.put("kv", b"big", b"small now")
     assert not store.overloaded
-    store.flush()
+    store.flush(lambda _: None)
     assert not store.wants_flush
     assert store.dirty_records == 11
     time.run()
@@ -305,7 +305,7 @@ def test_a_mark_put_with_the_writes_becomes_durable_with_them_and_not_alone() ->
             store.put("kv", b"entry-%02d" % index, b"x")
             store.put("names", b"applied", b"%02d" % index)
             if index in (4, 8):
-                store.flush()
+                store.flush(lambda _: None)
         for _ in range(cut):
             time.step()
         image = engine.crash(CrashPolicy.EITHER, random.Random(cut))
@@ -325,7 +325,7 @@ def test_injected_a_disk_that_tears_transactions_is_caught() -> None:
         for index in range(1, 12):
             store.put("kv", b"entry-%02d" % index, b"x")
         store.put("names", b"applied", b"11")
-        store.flush()
+        store.flush(lambda _: None)
         while engine.writer() is not None:
             time.step()
         image = engine.crash(CrashPolicy.TORN, random.Random(seed))
@@ -382,7 +382,7 @@ def test_a_flush_overtakes_a_writer_that_fills_every_turn() -> None:
             store.put("log", next(keys).to_bytes(4), b"")
 
     write(10_000)
-    store.flush()
+    store.flush(lambda _: None)
     while engine.writer() is not None:
         write(1000)
         time.step()
