@@ -209,39 +209,17 @@ class StrongPlane:
             raise_refusal(store, key, answer)
         return StrongWrite(term, index, answer[1], answer[2])
 
-    async def cas(
-        self,
-        store: str,
-        key: str,
-        value: bytes | None,
-        *,
-        version: int,
-        floor: int,
-        timeout_s: float,
-        request_id: str = "",
-    ) -> StrongWrite:
-        """Write the value if the key has `version`, and raise `Refused` otherwise.
+    async def expected_version(self, store: str, key: str, version: int, timeout_s: float) -> int:
+        """Return what `put` must expect for a compare-and-set on `version`.
 
         Version 0 also matches a deleted key, which has a version but no value.
         """
-        may_be_collected = self._group.machine.command_version >= commands.TOMBSTONES_VERSION
-        if version == NEVER_WRITTEN and may_be_collected:
-            version = ops.NO_VALUE
-        elif version == NEVER_WRITTEN:
-            until = self._group.clock.monotonic() + timeout_s
-            present = await self.read(store, key, timeout_s)
-            timeout_s = max(0.0, until - self._group.clock.monotonic())
-            if present.value is None:
-                version = present.version
-        return await self.put(
-            store,
-            key,
-            value,
-            floor=floor,
-            version=version,
-            timeout_s=timeout_s,
-            request_id=request_id,
-        )
+        if version != NEVER_WRITTEN:
+            return version
+        if self._group.machine.command_version >= commands.TOMBSTONES_VERSION:
+            return ops.NO_VALUE
+        present = await self.read(store, key, timeout_s)
+        return present.version if present.value is None else version
 
     async def update(
         self,

@@ -291,9 +291,9 @@ class Cache(PublicApi):
             if lookup.flight is not None and not self._is_orphan(lookup.flight):
                 self._counts["waited"] += 1
                 landed = await self._watcher.landing(key, lookup.flight_revision)
-                if landed is not None and not await self._is_outdated(landed.entry):
+                if landed is not None and not await self._is_outdated(landed):
                     with suppress(codec.Malformed):
-                        return self._serve(key, landed.entry)
+                        return self._serve(key, landed)
             elif key in self._beginning:  # only one local caller asks the group
                 await shield(self._beginning[key])
             else:

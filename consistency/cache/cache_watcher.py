@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
-from typing import NamedTuple
 
 from quorate.consistency.cache import records
 from quorate.consistency.cache.cache_commands import CacheCommands
@@ -31,14 +30,7 @@ LOAD_PAGE_RECORDS = 64
 SWEEP_BATCH_ENTRIES = 64
 
 
-class ComputedEntry(NamedTuple):
-    """The entry that an awaited computation produced."""
-
-    entry: Entry
-    revision: int
-
-
-Waiting = dict[asyncio.Future[ComputedEntry | None], int]
+Waiting = dict[asyncio.Future[Entry | None], int]
 """The callers that wait for a key, each with the revision of its computation."""
 
 
@@ -73,7 +65,7 @@ class CacheWatcher:
                 loop.create_task(self._sweep(), f"cache {self.namespace} sweep"),
             ]
 
-    async def landing(self, key: str, flight_revision: int) -> ComputedEntry | None:
+    async def landing(self, key: str, flight_revision: int) -> Entry | None:
         """Wait for the computation with this revision, and return its entry.
 
         Returns None if it was abandoned, invalidated or taken over. Do not await between reading
@@ -82,7 +74,7 @@ class CacheWatcher:
         """
         if self._ended is not None:
             raise self._ended
-        waiter: asyncio.Future[ComputedEntry | None] = self.group.own_loop.create_future()
+        waiter: asyncio.Future[Entry | None] = self.group.own_loop.create_future()
         waiting = self._waiting.setdefault(key, {})
         waiting[waiter] = flight_revision
         try:
@@ -147,7 +139,7 @@ class CacheWatcher:
         if mark == ENTRY_MARK:
             if isinstance(record, Entry):
                 self._add(key, event.revision, record, 0.0)
-                self._tell(key, ComputedEntry(record, event.revision), event.revision)
+                self._tell(key, record, event.revision)
             else:
                 self.index.remove(key)
                 self.counts["removed"] += 1
@@ -177,9 +169,7 @@ class CacheWatcher:
         if self.index.next_due_at() != before:
             self._wake.set()
 
-    def _tell(
-        self, key: str, outcome: ComputedEntry | ComputationFailed | None, revision: int
-    ) -> None:
+    def _tell(self, key: str, outcome: Entry | ComputationFailed | None, revision: int) -> None:
         """Wake the callers that wait for a computation older than `revision`."""
         for waiter, flight_revision in list(self._waiting.get(key, {}).items()):
             if (revision and revision <= flight_revision) or waiter.done():

@@ -21,10 +21,6 @@ class IndexEntry(NamedTuple):
     size_bytes: int
     born_at: float
     """Monotonic seconds of this host."""
-    ttl_s: float
-    stale_s: float
-    mine: bool
-    """Whether this host computed the entry, and is therefore the first to remove it."""
 
 
 class Index:
@@ -73,9 +69,7 @@ class Index:
         lifetime_s = (entry.ttl_ms + entry.stale_ms) / 1000
         born_at = now - min(max(0.0, age_s), lifetime_s)
         size_bytes = len(key.encode()) + len(entry.value)
-        kept = IndexEntry(
-            revision, size_bytes, born_at, entry.ttl_ms / 1000, entry.stale_ms / 1000, mine
-        )
+        kept = IndexEntry(revision, size_bytes, born_at)
         self._kept[key] = kept
         self.size_bytes += size_bytes
         due_at = born_at + lifetime_s + (0.0 if mine else self._grace_s)

@@ -265,16 +265,8 @@ def _code(op: Operation, slots: dict[Any, int]) -> KvCode:
         compare = (at, "value", "=", freeze(expected))
         held = op.result is not False if answered else None
         return ((compare,), (("put", at, freeze(new), ANY),), (), held)
-    answer = freeze(op.result) if answered else ANY
-    if op.f == "put":
-        return ((), (_put(at, op.value, answer),), (), None)
-    if op.f == "delete":
-        return ((), (("delete", at, None, ANY if answer is None else answer),), (), None)
-    return ((), (("get", at, None, answer),), (), None)
-
-
-def _put(at: int, value: Any, expected: Hashable) -> Do:
-    return ("put", at, freeze(value), expected if isinstance(expected, int) else ANY)
+    results = [op.result] if answered else None
+    return ((), _dos([[op.f, op.key, op.value]], slots, results), (), None)
 
 
 def _txn_code(op: Operation, slots: dict[Any, int]) -> KvCode:
@@ -308,7 +300,7 @@ def _dos(
         at = slots[do[1]]
         expected = ANY if results is None else freeze(results[number])
         if do[0] == "put":
-            dos.append(_put(at, do[2], expected))
+            dos.append(("put", at, freeze(do[2]), expected if isinstance(expected, int) else ANY))
         elif do[0] == "delete":
             dos.append(("delete", at, None, ANY if expected is None else expected))
         else:

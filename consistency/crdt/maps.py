@@ -85,7 +85,7 @@ class OrMap(Crdt):
         self, op: str, args: list[Any], actor: int, seq: int, stamp: int, delta: OrMap
     ) -> None:
         if op == "update":
-            self._update(args[0], args[1], args[2], args[3], actor, seq, stamp, delta)
+            self._update(args, actor, seq, stamp, delta)
         elif op == "remove":
             _check_key(args[0])
             self._reset(args, actor, seq, stamp, delta)
@@ -93,17 +93,8 @@ class OrMap(Crdt):
         else:
             self._reset(list(self.children), actor, seq, stamp, delta)
 
-    def _update(
-        self,
-        key: str,
-        kind: str,
-        op: str,
-        args: list[Any],
-        actor: int,
-        seq: int,
-        stamp: int,
-        delta: OrMap,
-    ) -> None:
+    def _update(self, call: list[Any], actor: int, seq: int, stamp: int, delta: OrMap) -> None:
+        key, kind, op, args = call
         shown = self.shown(key)
         if shown is None and len(self.children) >= MAP_KEYS_MAX and key not in self.children:
             raise LimitExceeded(f"a map has at most {MAP_KEYS_MAX} keys")

@@ -15,7 +15,6 @@ from quorate.consistency.events.reader import EventReadOptions, LogReader
 from quorate.consistency.events.snapshot_policy import (
     FoldFunction,
     Snapshot,
-    SnapshotSchedule,
     Target,
 )
 from quorate.core import codec
@@ -55,7 +54,8 @@ class FoldRunner:
         version: Version = {} if base is None else dict(base.version)
         state = codec.decode_value(start if base is None else base.state)
         self.counts["snapshots_used"] += base is not None
-        pace, last, made = SnapshotSchedule(self._every), None, list[Snapshot]()
+        folded, due = 0, self._every
+        last, made = None, list[Snapshot]()
         may_save = fold_id is not None
         async with aclosing(self._reading.walk(dict(version), target, how)) as walk:
             async for event, counts in walk:
@@ -65,10 +65,12 @@ class FoldRunner:
                     state = fold(state, event)
                 version[event.strand], last = event.number, event
                 self.counts["folded"] += 1
-                if pace.folded() and may_save:
+                folded += 1
+                if folded >= due and may_save:
+                    due = snapshot_policy.next_due(folded, self._every)
                     made += self._snapshot(version, event, state)
                     last = None
-        if last is not None and may_save and pace.since_start >= self._every:
+        if last is not None and may_save and folded >= self._every:
             made += self._snapshot(version, last, state)
         if fold_id:
             await self._keep(fold_id, kept, made[-snapshot_policy.SLOTS :])

@@ -78,7 +78,7 @@ class LocalEventWriter:
         """Append without the lock. There is no `await` between taking the number and using it."""
         made = self._numbered(event)
         key = self._keys.event(made.strand, made.number)
-        waiting = self._storage.put_now(key, to_row(made), None, options.get("timeout"))
+        waiting = self._storage.put_now(key, to_row(made), options.get("timeout"))
         self._used(made)
         return Written(made, await waiting, False)
 

@@ -58,9 +58,7 @@ class LogStorage(Protocol):
         """Read the value, from an owner if necessary."""
         ...
 
-    def put_now(
-        self, key: str, value: Any, session: Any, timeout: float | None
-    ) -> Awaitable[EventReceipt]:
+    def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         """Write a value to memory immediately, and return an awaitable for its durability.
 
         If this call itself raises, nothing was written.

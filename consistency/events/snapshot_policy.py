@@ -148,22 +148,6 @@ def slot_for(kept: Sequence[Snapshot | None], count: int) -> int:
     return min(rows, key=hole)[1]
 
 
-class SnapshotSchedule:
-    """Schedules snapshots during a fold: after `every` events, then at growing intervals."""
-
-    def __init__(self, every: int) -> None:
-        self._every = every
-        self._folded = 0
-        self._next = every
-
-    def folded(self) -> bool:
-        """Count one folded event, and return whether a snapshot is due."""
-        self._folded += 1
-        if self._folded < self._next:
-            return False
-        self._next = self._folded + max(self._every, self._folded // 4)
-        return True
-
-    @property
-    def since_start(self) -> int:
-        return self._folded
+def next_due(folded: int, every: int) -> int:
+    """Return the event count at which a fold takes its next snapshot. The intervals grow."""
+    return folded + max(every, folded // 4)

@@ -81,9 +81,7 @@ class StoreLogStorage(BaseLogStorage):
         except Unreadable as error:
             return decoded(error.data or None)
 
-    def put_now(
-        self, key: str, value: Any, session: Any, timeout: float | None
-    ) -> Awaitable[EventReceipt]:
+    def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         plane = self._plane
         plane.check()
         until = plane.until(timeout)

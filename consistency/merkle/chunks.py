@@ -117,7 +117,6 @@ def pushed(
     if not dead:
         then(steps)
         return
-    whole.keys_gone += len(dead)
 
     def buried(result: AbsorbResult) -> None:
         stop(result.failed) if result.failed is not None else then(steps)
@@ -138,11 +137,7 @@ class CollectedStep:
         return body, None
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
-        if answer.get("failed") is not None:
-            stop(messages.text_of(answer, "failed"))
-            return
-        whole.keys_gone += len(self._keys)
-        then([])
+        pushed(whole, self._store, 0, answer, [], then, stop)
 
 
 def absorb(

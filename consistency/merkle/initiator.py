@@ -60,7 +60,6 @@ class Report(NamedTuple):
     keys_sent: int
     keys_received: int
     keys_changed: int
-    keys_gone: int
     buckets_differing: int
     bytes_sent: int
     bytes_received: int
@@ -255,7 +254,6 @@ class ExchangeInitiator:
             keys_sent=whole.keys_sent,
             keys_received=whole.keys_received,
             keys_changed=whole.keys_changed,
-            keys_gone=whole.keys_gone,
             buckets_differing=whole.buckets_differing,
             bytes_sent=self.bytes_sent,
             bytes_received=self.bytes_received,

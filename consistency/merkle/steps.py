@@ -51,7 +51,6 @@ class Round:
     keys_sent: int = 0
     keys_received: int = 0
     keys_changed: int = 0
-    keys_gone: int = 0
     keys_too_large: int = 0
     buckets_differing: int = 0
     scanned_bytes: int = 0

@@ -20,6 +20,7 @@ from quorate.consistency.merkle.tree import (
     PARTITION_LEVEL,
     pack,
 )
+from quorate.consistency.replica.states import meet
 from quorate.core.codec import Malformed
 
 
@@ -47,7 +48,7 @@ class RootsStep:
         whole.other_cuts = answer.get("cuts") is True
         whole.actors = messages.actors_of(answer, "actors")
         # Keep the lowest vector: only those updates existed before every comparison.
-        whole.applied = applied if before is None else _meet(before, applied)
+        whole.applied = applied if before is None else meet([before, applied])
         steps: list[Step] = []
         for store in nodes:
             theirs = messages.digests_of(nodes, store, len(whole.partitions))
@@ -119,7 +120,3 @@ class NodesStep:
         if push:
             steps.append(SendStep(self._store, buckets=push))
         then(steps)
-
-
-def _meet(one: dict[int, int], other: dict[int, int]) -> dict[int, int]:
-    return {actor: min(seq, other[actor]) for actor, seq in one.items() if actor in other}

@@ -276,17 +276,9 @@ class StateMerger:
             if all(entry in before for entry in state.entries):
                 return
             reason = "siblings"
-        self._tell(held, key, winner, losers, reason)
+        self._tell(held, conflict_of(held, key, winner, losers, reason))
 
-    def _tell(
-        self,
-        held: StoreStates,
-        key: str,
-        winner: RegisterEntry | None,
-        losers: list[RegisterEntry],
-        reason: Any,
-    ) -> None:
-        conflict = conflict_of(held, key, winner, losers, reason)
+    def _tell(self, held: StoreStates, conflict: Conflict) -> None:
         if self.feed.add(held, conflict):
             self.on_conflict(conflict)
 
@@ -335,7 +327,7 @@ class StateMerger:
         keep_mine = not over and stronger_kind(mine.kind, theirs.kind) == "mine"
         if not over:
             loser = theirs if keep_mine else mine
-            self._tell(held, key, None, lost_entries(loser), "type")
+            self._tell(held, conflict_of(held, key, None, lost_entries(loser), "type"))
         if keep_mine:
             return False
         theirs.digest = mine.digest

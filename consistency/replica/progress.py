@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined
+from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined, meet
 
 
 @dataclass(slots=True)
@@ -116,15 +116,13 @@ class ReplicationProgress:
     def buried(self, own: Iterable[int], others: Iterable[str], epoch: int) -> Vector:
         """See `StoreReplica.buried`."""
         # Reads of a key wait for every update that it names, and `ahead` may never arrive.
-        alive, highest = set(own), dict(joined(self.applied, self.ahead))
+        alive, highest = set(own), joined(self.applied, self.ahead)
         for host in others:
             report = self.reports.get(host)
             if report is None or report.epoch != epoch:
                 return {}
             alive.update(report.heads)
-            for actor, seq in report.vector.items():
-                if seq > highest.get(actor, 0):
-                    highest[actor] = seq
+            highest = joined(highest, report.vector)
         return {
             actor: seq
             for actor, seq in highest.items()
@@ -133,19 +131,15 @@ class ReplicationProgress:
 
     def stable(self, host_id: str, hosts: Iterable[str], epoch: int) -> Vector:
         """Return the vector that all `hosts` have, or {} unless all reported under this epoch."""
-        cut: Vector | None = None
+        vectors: list[Vector] = []
         for host in hosts:
             if host == host_id:
-                vector = self.applied
+                vectors.append(self.applied)
             else:
                 report = self.reports.get(host)
                 while report is not None and not self.covers(report.heads):
                     report = report.earlier
                 if report is None or report.epoch != epoch:
                     return {}
-                vector = report.vector
-            if cut is None:
-                cut = dict(vector)
-            else:
-                cut = {a: min(s, vector[a]) for a, s in cut.items() if a in vector}
-        return cut or {}
+                vectors.append(report.vector)
+        return meet(vectors)

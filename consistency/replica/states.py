@@ -9,7 +9,7 @@ A register's context dicts are shared and must not be modified in place.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, Literal, NamedTuple, cast
 
 from quorate.consistency.crdt import Crdt, decode
@@ -227,6 +227,15 @@ def joined(one: Vector, other: Vector) -> Vector:
         if seq > result.get(actor, 0):
             result[actor] = seq
     return result
+
+
+def meet(vectors: Iterable[Vector]) -> Vector:
+    """Return the pointwise minimum, or {} if there are no vectors."""
+    rest = iter(vectors)
+    found = dict(next(rest, dict[int, int]()))
+    for vector in rest:
+        found = {actor: min(seq, vector[actor]) for actor, seq in found.items() if actor in vector}
+    return found
 
 
 def flat(vector: Mapping[int, int]) -> list[int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from quorate.consistency.merkle.exchange import Exchange
@@ -161,14 +161,3 @@ class _PeerSync:
 
         if not self._site.exchange.start(self._peer, stores, parts, ended):
             self._done(False, self._reports)
-
-
-def meet(vectors: Iterable[dict[int, int]]) -> dict[int, int]:
-    """Return the pointwise minimum of the vectors."""
-    found: dict[int, int] | None = None
-    for vector in vectors:
-        if found is None:
-            found = dict(vector)
-        else:
-            found = {a: min(s, vector[a]) for a, s in found.items() if a in vector}
-    return found or {}

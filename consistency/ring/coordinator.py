@@ -160,16 +160,6 @@ class RingCoordinator:
             self._holders.clear()
         self.leads = leads
 
-    def on_quorum(self, reached: bool) -> None:
-        self.quorum = reached
-
-    def on_members(self, members: Iterable[str]) -> None:
-        self.members = frozenset(members)
-
-    def on_ring(self, ring: Ring | None) -> None:
-        """Set the current ring, or None if there is none yet."""
-        self.ring = ring
-
     def on_heard(self, host: str) -> None:
         """Record that a message from `host` has arrived."""
         self._heard[host] = self.clock.monotonic()

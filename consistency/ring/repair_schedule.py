@@ -17,7 +17,8 @@ from collections import deque
 from collections.abc import Mapping
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import RingContext, meet
+from quorate.consistency.replica.states import meet
+from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Shard
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 

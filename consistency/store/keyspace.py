@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from copy import copy
+from functools import partial
 from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import StoreDef, check_key
@@ -17,7 +18,14 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core.errors import NoQuorum, NotFound, Partitioned, StaleReplica, WrongType
+from quorate.core.errors import (
+    NoQuorum,
+    NotFound,
+    OutcomeUnknown,
+    Partitioned,
+    StaleReplica,
+    WrongType,
+)
 from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
@@ -133,6 +141,22 @@ class Keyspace:
     def what(self, key: str) -> str:
         """Describe the key for an error message."""
         return f"{self.called} {key!r:.60}"
+
+    async def wait_held(
+        self, key: str, seq: int, wait_for: int, until: float, what: str = ""
+    ) -> tuple[str, ...]:
+        """Wait until `wait_for` disks hold an update, and return their hosts.
+
+        Raises `OutcomeUnknown` at `until`, which names `what` or else the key.
+        """
+        holders = partial(self.plane.replica.holders, self.name, key, seq)
+        if not await self.plane.held.wait(seq, lambda: len(holders()) >= wait_for, until):
+            held = ", ".join(holders()) or "no disk yet"
+            raise OutcomeUnknown(
+                f"{what or self.what(key)}: wait_for={wait_for} was not reached by the deadline; "
+                f"the update is held by {held} and continues to replicate"
+            )
+        return tuple(holders())
 
     def record(self, key: str) -> StrongRecord:
         """Return this host's copy of the strong record."""

@@ -278,13 +278,14 @@ class StoreRpc:
             finally:
                 if self._draining:
                     plane.notification.notify()
-            return self._receipt(answer, wanted)
+            return self.receipt(answer, wanted)
         if refusal is not None:
             return await fail_soon(plane.group.own_loop.create_future(), refusal)
         self._counts["hinted"] += 1
         return None
 
-    def _receipt(self, answer: Any, wanted: UpdateRequest) -> Receipt:
+    def receipt(self, answer: Any, wanted: UpdateRequest) -> Receipt:
+        """Return the receipt of a write that is not strong, and add the write to its session."""
         actor, seq, stamp, replicas, durable, epoch = answer
         vector = {actor: seq} if durable else {}
         if wanted.session is not None:

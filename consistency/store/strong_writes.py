@@ -81,12 +81,14 @@ class StrongWrites:
         core, plane = self._core, self._plane
         remote = None if core.is_home(key) else await self._ask_owner(key, wanted)
         ignored = self._newer(key, remote)
-        write = await plane.strong.cas(
+        floor, left_s = self._floor(key, wanted, remote), plane.left(wanted.until)
+        version = await plane.strong.expected_version(core.name, key, version, left_s)
+        write = await plane.strong.put(
             core.name,
             key,
             value,
             version=version,
-            floor=self._floor(key, wanted, remote),
+            floor=floor,
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
         )

@@ -33,7 +33,6 @@ from quorate.core.errors import (
     NoQuorum,
     NotCommitted,
     NotLeader,
-    OutcomeUnknown,
     Partitioned,
     Siblings,
     StaleReplica,
@@ -432,7 +431,7 @@ class Writes:
             )
 
     async def make_here(self, key: str, make: Make, wanted: UpdateRequest) -> Receipt:
-        plane, session = self._plane, wanted.session
+        plane = self._plane
         past = wanted.after
         if not wanted.durable:
             await plane.may_be_volatile(wanted.until)
@@ -452,33 +451,16 @@ class Writes:
             done = Version(own, update.seq, update.stamp)
             if request_id:
                 self._requests.keep(self._core, key, request_id, done)
-        actor, seq, stamp = done
         replicas = plane.me
         if not wanted.durable:
             await plane.breathe()
-            vector: dict[int, int] = {}
+        elif again:
+            replicas = await self._requests.heard(self._core, key, done, wanted)
+        elif wanted.wait_for == 1:
+            await plane.durable.wait(done.seq, wanted.until)
         else:
-            if again:
-                replicas = await self._requests.heard(self._core, key, done, wanted)
-            elif wanted.wait_for == 1:
-                await plane.durable.wait(seq, wanted.until)
-            else:
-                replicas = await self._held(key, seq, wanted)
-            vector = {actor: seq}
-        if session is not None:
-            session.saw(vector, 0, stamp)
-        return Receipt(
-            wanted.level,
-            "eventual" if wanted.level == "strong" else wanted.level,
-            done,
-            None,
-            None,
-            replicas,
-            wanted.durable,
-            plane.epoch,
-            Past(vector, 0, stamp),
-            plane.keyring,
-        )
+            replicas = await self._core.wait_held(key, done.seq, wanted.wait_for, wanted.until)
+        return self._forward.receipt((*done, replicas, wanted.durable, plane.epoch), wanted)
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
@@ -491,22 +473,6 @@ class Writes:
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
             await fail_soon(plane.group.own_loop.create_future(), refusal)
-
-    async def _held(self, key: str, seq: int, wanted: UpdateRequest) -> tuple[str, ...]:
-        """Wait for other hosts' disks."""
-        core, plane = self._core, self._plane
-
-        def holders() -> list[str]:
-            return plane.replica.holders(core.name, key, seq)
-
-        waiting = plane.held.wait(seq, lambda: len(holders()) >= wanted.wait_for, wanted.until)
-        if not await waiting:
-            held = ", ".join(holders()) or "no disk yet"
-            raise OutcomeUnknown(
-                f"{core.what(key)}: wait_for={wanted.wait_for} was not reached by the deadline; "
-                f"the update is held by {held} and continues to replicate"
-            )
-        return tuple(holders())
 
 
 def _used_at_another_level(what: str, request_id: str, level: str) -> UsageError:

@@ -328,29 +328,14 @@ class Committer:
         if update is None:
             return plane.me
         if buffer.wait_for > 1:
-            return await self._wait_replicated(buffer.wait_for, update, until)
+            keys = self._progress.keys
+            what = f"agent {keys.agent!r}"
+            return await self._core.wait_held(keys.turns, update.seq, buffer.wait_for, until, what)
         if buffer.durable:
             await plane.durable.wait(update.seq, until)
         else:
             await plane.breathe()
         return plane.me
-
-    async def _wait_replicated(
-        self, wait_for: int, update: Update, until: float
-    ) -> tuple[str, ...]:
-        plane, name, key = self._plane, self._core.name, self._progress.keys.turns
-
-        def holders() -> list[str]:
-            return plane.replica.holders(name, key, update.seq)
-
-        enough = await plane.held.wait(update.seq, lambda: len(holders()) >= wait_for, until)
-        if not enough:
-            held = ", ".join(holders()) or "no disk yet"
-            raise OutcomeUnknown(
-                f"agent {self._progress.keys.agent!r}: wait_for={wait_for} was not reached by the "
-                f"deadline; the turn is held by {held} and is still being replicated"
-            )
-        return tuple(holders())
 
     def _fill_receipt(
         self,

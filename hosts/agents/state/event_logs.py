@@ -112,9 +112,7 @@ class AgentLogStorage(BaseLogStorage):
         until = self._plane.until(timeout)
         return await self._reads.view(key, "local", self.turns.mine(), None, until)
 
-    def put_now(
-        self, key: str, value: Any, session: Any, timeout: float | None
-    ) -> Awaitable[EventReceipt]:
+    def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         raise UsageError("an agent's log can be written only in its turns")
 
     async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:

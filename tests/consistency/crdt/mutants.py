@@ -185,10 +185,11 @@ class MapShowingTheFirst(OrMap):
 class MapWithoutTypes(OrMap):
     """A key can change its type."""
 
-    def _update(self, key: str, kind: str, op: str, args: list[Any], *rest: Any) -> None:
+    def _update(self, call: list[Any], *rest: Any) -> None:
+        key, kind = call[:2]
         others = self.children.pop(key, {})
         self.children[key] = {c: child for c, child in others.items() if child.kind == kind}
-        super()._update(key, kind, op, args, *rest)
+        super()._update(call, *rest)
         self.children[key] = {**others, **self.children.get(key, {})}
 
 

@@ -61,9 +61,7 @@ class Port:
         await asyncio.sleep(0)
         return self.peek(key)
 
-    def put_now(
-        self, key: str, value: Any, session: Any, timeout: float | None
-    ) -> Awaitable[EventReceipt]:
+    def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         if self.fail is not None:
             raise self.fail
         self.cluster.send(self, ("put", key, (self.stamp(0), self.actor, value)))
@@ -75,7 +73,7 @@ class Port:
 
     async def put(self, key: str, value: Any, options: dict[str, Any]) -> EventReceipt:
         await asyncio.sleep(0)
-        kept = self.put_now(key, value, None, None)
+        kept = self.put_now(key, value, None)
         if self.lose_answer and "\0e\0" in key:
             self.lose_answer = False
             await kept

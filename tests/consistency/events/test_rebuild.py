@@ -17,10 +17,10 @@ from quorate.consistency.events.event import STRONG, Event, Keys
 from quorate.consistency.events.snapshot_policy import (
     SLOTS,
     Snapshot,
-    SnapshotSchedule,
     Target,
     fold_id,
     from_row,
+    next_due,
     slot_for,
     to_row,
     usable,
@@ -242,8 +242,10 @@ def test_slots_keep_the_newest_and_a_spread_of_older_ones() -> None:
 
 
 def test_a_long_fold_is_not_spent_on_snapshots() -> None:
-    pace = SnapshotSchedule(100)
-    assert sum(pace.folded() for _ in range(100_000)) < 40
+    due = 0
+    for _ in range(40):
+        due = next_due(due, 100)
+    assert due > 100_000
 
 
 def test_a_fold_has_one_name_as_long_as_it_is_the_same() -> None:

@@ -165,7 +165,7 @@ def test_a_deleted_and_collected_key_does_not_come_back() -> None:
     pair.b.remove("s", "key-8")
     pair.a.collected = pair.b.collected = cut
     report = pair.sync()
-    assert report.complete and report.keys_gone == 2
+    assert report.complete
     assert pair.same()
     assert not {"key-7", "key-8"} & set(pair.a.everything("s"))
     assert len(pair.a.everything("s")) == 98

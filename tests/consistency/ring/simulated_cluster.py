@@ -250,11 +250,11 @@ class Cluster:
         host.rebalancer.on_members(self.members)
         leader = self._leader()
         host.coordinator.on_leader(leader is host)
-        host.coordinator.on_quorum(leader is host)
+        host.coordinator.quorum = leader is host
         if leader is None or (leader is not host and not self._linked(host.name, leader.name)):
             return
-        leader.coordinator.on_members(self.members)
-        leader.coordinator.on_ring(self.ring)
+        leader.coordinator.members = frozenset(self.members)
+        leader.coordinator.ring = self.ring
         plain = host.rebalancer.report().to_plain()
         leader.coordinator.on_report(host.name, HostReport.from_plain(plain))
         if leader is host and (proposal := host.coordinator.propose()) is not None:

@@ -112,8 +112,8 @@ class CoordinatorHarness:
         self.queue = EventQueue()
         self.incarnation = Incarnation(self.queue, clock_rate=1.0, clock_offset_s=100.0)
         self.coordinator = RingCoordinator("a", self.incarnation)
-        self.coordinator.on_members("abc")
-        self.coordinator.on_quorum(True)
+        self.coordinator.members = frozenset("abc")
+        self.coordinator.quorum = True
         self.coordinator.on_leader(True)
 
     def beat(self, seconds: float, hosts: str = "abc", **said: Any) -> list[Ring]:
@@ -128,14 +128,14 @@ class CoordinatorHarness:
             proposal = self.coordinator.propose()
             if proposal is not None:
                 rings.append(proposal.ring)
-                self.coordinator.on_ring(proposal.ring)
+                self.coordinator.ring = proposal.ring
         return rings
 
 
 def test_the_coordinator_follows_a_cluster_through_its_membership_changes() -> None:
     harness = CoordinatorHarness()
     assert harness.beat(10) == [Ring.of(1, "abc")]
-    harness.coordinator.on_members("abcd")
+    harness.coordinator.members = frozenset("abcd")
     assert harness.beat(10) == []  # d was never heard
     assert harness.beat(10, "abcd") == [Ring.of(2, "abcd", "abc"), Ring.of(3, "abcd")]
     assert harness.beat(58, "abd") == []
@@ -182,8 +182,8 @@ def test_a_coordinator_that_slept_blames_nobody() -> None:
 def test_a_report_under_an_older_ring_is_not_readiness() -> None:
     harness = CoordinatorHarness()
     harness.beat(3)
-    harness.coordinator.on_ring(Ring.of(2, "abcd", "abc"))
-    harness.coordinator.on_members("abcd")
+    harness.coordinator.ring = Ring.of(2, "abcd", "abc")
+    harness.coordinator.members = frozenset("abcd")
     for host in "abcd":
         harness.coordinator.on_report(host, HostReport(1, True, False))
     assert harness.coordinator.propose() is None

@@ -77,11 +77,16 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreClus
 
 async def test_version_zero_means_that_there_is_nothing(harness: StoreCluster) -> None:
     strong, name = plane_of(harness)
-    first = await strong.cas(name, "k", b"1", version=0, floor=0, timeout_s=5)
+
+    async def create(value, floor):
+        version = await strong.expected_version(name, "k", 0, 5)
+        return await strong.put(name, "k", value, version=version, floor=floor, timeout_s=5)
+
+    first = await create(b"1", floor=0)
     assert first.version == 1
     with pytest.raises(Refused):
-        await strong.cas(name, "k", b"2", version=0, floor=0, timeout_s=5)
+        await create(b"2", floor=0)
     await strong.put(name, "k", None, timeout_s=5)
-    again = await strong.cas(name, "k", b"3", version=0, floor=first.stamp, timeout_s=5)
+    again = await create(b"3", floor=first.stamp)
     assert again.version == 3
     assert again.stamp > first.stamp
