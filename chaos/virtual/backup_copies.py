@@ -13,9 +13,10 @@ from quorate.core.errors import Unavailable
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
 from quorate.core.tasks import shield
-from quorate.hosts.backup.database_copies import Copies, Copy, OpenStores
+from quorate.hosts.backup.database_copies import Copies, Copy
 from quorate.hosts.backup.restore import NO_LOOP
 from quorate.hosts.datadir.folder import DataFolder
+from quorate.hosts.stores.stores import Stores
 
 T = TypeVar("T")
 
@@ -23,7 +24,7 @@ T = TypeVar("T")
 class VirtualCopies(Copies):
     """Makes copies without files or threads."""
 
-    def __init__(self, disk: DiskModel, data: DataFolder, stores: OpenStores) -> None:
+    def __init__(self, disk: DiskModel, data: DataFolder, stores: Stores) -> None:
         super().__init__(data, stores)
         self._disk = disk
         disk.copies.clear()  # left by a crash

@@ -20,7 +20,7 @@ from aiohttp import web
 
 from quorate.core import platform
 from quorate.core.forks import keep_from_children
-from quorate.core.tasks import start_task
+from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.admin.connections import ClientConnections
 
 log = logging.getLogger("quorate.admin")
@@ -225,8 +225,5 @@ class Listener:
     async def close(self) -> None:
         """Stop listening. Established connections stay open."""
         self.stop_listening()
-        opening = list(self._opening)
-        for task in opening:
-            task.cancel()
         with suppress(asyncio.CancelledError):
-            await asyncio.gather(*opening, return_exceptions=True)
+            await cancel_and_wait(self._opening)

@@ -9,7 +9,6 @@ error in a write. Writes and refusals are logged through `AuditLog`.
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
@@ -19,6 +18,7 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.core.wire.address import is_loopback
 from quorate.hosts.admin import idempotency
 from quorate.hosts.admin.audit import TRACE
 from quorate.hosts.admin.connections import ClientConnections
@@ -52,18 +52,10 @@ GRACE_S = 0.5
 Next = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
-def is_loopback(host: str) -> bool:
-    """Whether an address or host name is this machine's loopback."""
-    try:
-        return ipaddress.ip_address(host.strip("[]")).is_loopback
-    except ValueError:
-        return host == "localhost"
-
-
 def without_port(host: str) -> str:
-    """`127.0.0.1:7501` -> `127.0.0.1`. Never raises, because the input is untrusted."""
+    """`[::1]:7501` -> `::1`. Never raises, because the input is untrusted."""
     name, colon, port = host.rpartition(":")
-    return name if colon and port.isdigit() and not host.endswith("]") else host
+    return (name if colon and port.isdigit() else host).strip("[]")
 
 
 def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:

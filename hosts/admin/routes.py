@@ -10,6 +10,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from quorate.core.errors import UsageError
+from quorate.core.value_checks import JSON_TYPES
 from quorate.hosts.admin import parsing
 from quorate.hosts.admin.audit import FIELDS
 from quorate.hosts.admin.json_values import from_json, parse, parse_field, to_json
@@ -21,15 +22,6 @@ from quorate.hosts.api.operation import PARAMETER, Operation
 from quorate.hosts.api.schemas import schema_of
 
 SEGMENTS: Final = {"": "[^/]+", "+": r"[\s\S]+"}
-TYPES: Final[dict[str, tuple[type, ...]]] = {
-    "string": (str,),
-    "integer": (int,),
-    "number": (int, float),
-    "boolean": (bool,),
-    "array": (list,),
-    "object": (dict,),
-    "null": (type(None),),
-}
 
 
 def pattern_of(operation: Operation) -> str:
@@ -124,7 +116,7 @@ async def _from_body(http: web.Request, fields: dict[str, Field]) -> dict[str, A
             raise UsageError(f"unknown field {name!r}: this resource takes {', '.join(fields)}")
         schema = schema_of(fields[name].type)
         kinds = [one["type"] for one in schema.get("anyOf", [schema]) if "type" in one]
-        if kinds and not any(type(item) in TYPES[kind] for kind in kinds):
+        if kinds and not any(type(item) in JSON_TYPES[kind] for kind in kinds):
             raise UsageError(f"{name} must be a JSON {' or '.join(kinds)}")
         if kinds and type(item) in (int, float) and abs(item) >= 1 << 63:
             raise UsageError(f"{name} is too large a number")

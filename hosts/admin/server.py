@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from time import monotonic
 from typing import cast
@@ -17,16 +17,18 @@ from aiohttp import web
 
 from quorate.core.clock import SystemClock
 from quorate.core.errors import ConfigError
+from quorate.core.tasks import cancel_and_wait
 from quorate.core.version import VERSION
-from quorate.core.wire.address import join
+from quorate.core.wire.address import is_loopback, join
 from quorate.core.wire.auth import ServerTls
 from quorate.core.wire.certificates import Certificates
 from quorate.hosts.admin import metrics, openapi, parsing, streams
+from quorate.hosts.admin.announcement import announce
 from quorate.hosts.admin.audit import TRACE, AuditLog
 from quorate.hosts.admin.connections import ClientConnections
 from quorate.hosts.admin.idempotency import FINGERPRINTS, Fingerprints
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
-from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS, guard, is_loopback
+from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS, guard
 from quorate.hosts.admin.responses import name_server, ok
 from quorate.hosts.admin.routes import handler_of, pattern_of
 from quorate.hosts.admin.rpc import endpoint
@@ -95,6 +97,7 @@ def application(
 class AdminServer:
     """A running admin API. `address` has the bound port, and starts with "https://" under TLS."""
 
+    host: Host
     runner: web.AppRunner
     app: web.Application
     listener: Listener
@@ -105,6 +108,9 @@ class AdminServer:
     def __post_init__(self) -> None:
         self._ticking = asyncio.get_running_loop().call_soon(self._tick)
         self._reloading = asyncio.get_running_loop().call_soon(self._reload_tokens)
+        self.host.survey.admin_certificates = lambda: self.statistics().get("certificates")
+        self.host.members.departure.redirect = self.redirect_clients
+        self._announcing = asyncio.ensure_future(announce(self.host, self.address))
 
     def _reload_tokens(self) -> None:
         if self.tokens.files:
@@ -147,6 +153,7 @@ class AdminServer:
 
     async def close(self) -> None:
         """Stop listening, end the open watches, and shut down the server."""
+        await cancel_and_wait([self._announcing])
         self._ticking.cancel()
         self._reloading.cancel()
         await self.listener.close()
@@ -169,39 +176,30 @@ def split_address(address: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-async def start_server(
-    host: Host,
-    address: str,
-    token: str | None,
-    *,
-    tokens: Mapping[str, str] | None = None,
-    connections_max: int = CONNECTIONS_MAX,
-    tls: ServerTls | None = None,
-) -> AdminServer:
+async def start_server(host: Host, address: str) -> AdminServer:
     """Start an admin server.
 
     Args:
-        host: The host to serve.
+        host: The host to serve. Its settings give the tokens, the TLS files and the connection
+            limit, which is lowered if the process has too few file descriptors.
         address: The `host:port` to listen on. Port 0 picks a free port.
-        token: The bearer token of the `admin` role.
-        tokens: Bearer tokens by role.
-        connections_max: The connection limit. It is lowered if the process has too few file
-            descriptors.
-        tls: The certificate and key for HTTPS.
 
     Raises:
         ConfigError: The address or the TLS files cannot be used, or the address is beyond loopback
             and there is no token.
     """
     name, number = split_address(address)
-    all_tokens = Tokens(tokens_by_role(token, tokens or {}), host.settings.admin_token_files)
-    if not all_tokens.accepted and not is_loopback(name):
+    settings, files = host.settings, host.settings.admin_tls
+    by_role = tokens_by_role(settings.admin_token, settings.admin_tokens or {})
+    tokens = Tokens(by_role, settings.admin_token_files)
+    if not tokens.accepted and not is_loopback(name):
         raise ConfigError(
             f"admin address {address!r} is not a loopback address and there is no token: "
             "give one (--admin-token-file), or listen on 127.0.0.1"
         )
+    tls = None if files is None else ServerTls(cert=files.certificate, key=files.key)
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
-    app = application(host, all_tokens, descriptors_for(connections_max), certificates)
+    app = application(host, tokens, descriptors_for(settings.admin_connections_max), certificates)
     runner = web.AppRunner(
         app,
         access_log=None,
@@ -232,4 +230,4 @@ async def start_server(
             "token; give it a certificate (--admin-tls-cert, --admin-tls-key)",
             shown,
         )
-    return AdminServer(runner, app, listener, shown, certificates, all_tokens)
+    return AdminServer(host, runner, app, listener, shown, certificates, tokens)

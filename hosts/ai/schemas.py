@@ -9,15 +9,8 @@ from __future__ import annotations
 import operator
 from typing import Any, Final
 
-_TYPES: Final[dict[str, tuple[type, ...]]] = {
-    "null": (type(None),),
-    "boolean": (bool,),
-    "integer": (int,),
-    "number": (int, float),
-    "string": (str,),
-    "array": (list, tuple),
-    "object": (dict,),
-}
+from quorate.core.value_checks import JSON_TYPES
+
 _BOUNDS: Final[dict[str, tuple[Any, str]]] = {
     "minimum": (operator.ge, "at least"),
     "maximum": (operator.le, "at most"),
@@ -39,7 +32,7 @@ def misfit(value: Any, schema: Any, root: Any = None, at: str = "args") -> str:
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     names: Any = schema.get("type", [])
     names = [names] if isinstance(names, str) else names
-    if names and not any(kind in _TYPES.get(name, (kind,)) for name in names):
+    if names and not any(kind in JSON_TYPES.get(name, (kind,)) for name in names):
         return f"{at} must be of type {' or '.join(names)}, not {value!r:.60}"
     if value not in (allowed := schema.get("enum", [schema.get("const", value)])):
         return f"{at} must be one of {allowed!r:.200}, not {value!r:.60}"

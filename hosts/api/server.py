@@ -31,6 +31,7 @@ class Problem(Struct):
     outcome: Literal["not_applied", "unknown", "applied"]
     leader: LeaderHint | UnsetType = UNSET
     present: Record | UnsetType | None = UNSET
+    retry_after: float | UnsetType = UNSET
     oldest_revision: int | UnsetType = UNSET
     request_id: str | UnsetType = UNSET
     run: str | UnsetType = UNSET
@@ -42,6 +43,7 @@ class Problem(Struct):
     problems: list[Finding] | UnsetType = UNSET
     host: str | UnsetType = UNSET
     hosts: list[HostHealth] | UnsetType = UNSET
+    command_version: int | UnsetType | None = UNSET
 
 
 openapi = Operation(

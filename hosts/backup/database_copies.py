@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, TypeVar
 
-from quorate.consistency.replica.replica import STATE_TABLES, StoreReplica
+from quorate.consistency.replica.replica import STATE_TABLES
 from quorate.core.errors import StorageFull, Unavailable
 from quorate.core.machine.store import TABLES
 from quorate.core.raft.state import Done
@@ -23,26 +23,13 @@ from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
 from quorate.core.tasks import shield
-from quorate.hosts.datadir.folder import COPIES, STORES_FORMAT, DataFolder, StoreFolder
+from quorate.hosts.datadir.folder import COPIES, STORES_FORMAT, DataFolder
+from quorate.hosts.stores.stores import Stores
 
 RESERVE_BYTES: Final = 64 << 20
 """The disk space that must remain free after a copy."""
 
 T = TypeVar("T")
-
-
-class _StoreParts(Protocol):
-    @property
-    def folder(self) -> StoreFolder: ...
-    @property
-    def replica(self) -> StoreReplica: ...
-
-
-class OpenStores(Protocol):
-    """What `Copies` needs of a host's stores."""
-
-    @property
-    def parts(self) -> _StoreParts: ...
 
 
 class Copy:
@@ -117,7 +104,7 @@ class Copies:
     `StorageFailed`.
     """
 
-    def __init__(self, data: DataFolder, stores: OpenStores) -> None:
+    def __init__(self, data: DataFolder, stores: Stores) -> None:
         self._data, self._stores = data, stores
         self._folder = data.path / COPIES
         if self._folder.exists():

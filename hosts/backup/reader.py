@@ -118,6 +118,8 @@ class BackupFile:
 
     def _rows(self, kind: str, of: str, rows: list[Any]) -> Part:
         if kind == "table":
+            if self._stores:
+                raise ValueError("the tables must come before the stores")
             for key, value in rows:
                 self._comes_after((TABLES.index(of), bytes(key)))
                 bytes(value)

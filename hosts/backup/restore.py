@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final, NamedTuple, cast
 
@@ -26,6 +27,7 @@ from quorate.core.storage.generations import FIRST_GENERATION, file_error
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import bootstrap_entry, revisions
 from quorate.hosts.backup.environment import Disks
+from quorate.hosts.backup.format import Part
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.reader import BackupFile, Progress
 from quorate.hosts.datadir.folder import LOG, LOG_FORMAT, STORES, STORES_FORMAT, UNFINISHED
@@ -265,42 +267,28 @@ class RestoreJob:
         self._file = file
         self._hosts = hosts
         self._open: list[Engine] = []
-        self._unsaved_bytes = 0
         self._stores: NewStores | None = None
 
     def run(self, *, paused: bool = False) -> None:
         for host in self._hosts:
             self._disks.begin(host.folder)
         first = self._hosts[0].folder / "state" / FIRST_GENERATION
-        group: Engine | None = None
-        for kind, of, rows in self._file.parts():
-            if group is None:
-                group = self._engine(first, TABLES, STATE_FORMAT, {})
-            if kind == "table":
-                self._put(group, of, rows)
-            elif kind == "store":
-                self._new_stores().begin(of, rows["replicas"])
+        parts = self._file.parts()
+        head = list(islice(parts, 1))  # this reads the file's facts
+        group = self._engine(first, TABLES, STATE_FORMAT, {})
+        folders = {host.id: host.folder for host in self._hosts}
+        stores = self._stores = NewStores(folders, self._file.facts["cluster"], self._disks)
+        for kind, of, rows in load_tables(group, chain(head, parts)):
+            if kind == "store":
+                stores.begin(of, rows["replicas"])
             elif kind == "states":
-                self._new_stores().take(rows)
+                stores.take(rows)
             else:
-                self._new_stores().take_conflicts(rows)
-        if group is None:
-            group = self._engine(first, TABLES, STATE_FORMAT, {})
-        group.commit_blocking()
-        machine = self._go_on(group, paused)
-        if self._stores is not None:
-            ending = self._file.ending
-            self._stores.finish(
-                ending["applied"], ending["actors"], bootstrap_entry.ring_of(machine)
-            )
+                stores.take_conflicts(rows)
+        machine, ending = self._go_on(group, paused), self._file.ending
+        stores.finish(ending["applied"], ending["actors"], bootstrap_entry.ring_of(machine))
         self.close()
         self._found(first, machine.applied_index, machine.applied_term)
-
-    def _new_stores(self) -> NewStores:
-        if self._stores is None:
-            folders = {host.id: host.folder for host in self._hosts}
-            self._stores = NewStores(folders, self._file.facts["cluster"], self._disks)
-        return self._stores
 
     # --- the group's state ------------------------------------------------------------------------
 
@@ -311,16 +299,6 @@ class RestoreJob:
         engine = self._disks.open(folder, tables, version, identity)
         self._open.append(engine)
         return engine
-
-    def _put(self, engine: Engine, table: str, rows: list[list[bytes]]) -> None:
-        writer = engine.writer()
-        assert writer is not None  # commits are blocking
-        for key, value in rows:
-            writer.put(table, key, value)
-            self._unsaved_bytes += len(key) + len(value)
-        if self._unsaved_bytes > COMMIT_BYTES_MAX:
-            self._unsaved_bytes = 0
-            engine.commit_blocking()
 
     def _go_on(self, engine: Engine, paused: bool) -> Machine:
         """Raise the revision and apply the new group's first entry."""
@@ -363,6 +341,25 @@ class RestoreJob:
             self._stores.close()
         while self._open:
             self._open.pop().close()
+
+
+def load_tables(engine: Engine, parts: Iterator[Part]) -> Iterator[Part]:
+    """Write the tables, which come first in a backup, and return the remaining parts."""
+    unsaved_bytes, rest = 0, parts
+    for part in parts:
+        if part[0] != "table":
+            rest = chain([part], parts)
+            break
+        writer = engine.writer()
+        assert writer is not None  # commits are blocking
+        for key, value in part[2]:
+            writer.put(part[1], key, value)
+            unsaved_bytes += len(key) + len(value)
+        if unsaved_bytes > COMMIT_BYTES_MAX:
+            unsaved_bytes = 0
+            engine.commit_blocking()
+    engine.commit_blocking()
+    return rest
 
 
 def write_log(log: LogEngine, journal: Journal) -> None:

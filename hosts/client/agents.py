@@ -123,21 +123,15 @@ class RemoteAgents(Agents):
         await self._transport.order("agents.update_meta", name, meta, **change)
 
     async def whereis(self, name: str, *, timeout: float | None = None) -> Location:
-        return await self._transport.link.read(
-            "agents.whereis", self._transport.seconds(timeout), name
-        )
+        return await self._transport.ask("agents.whereis", timeout, name)
 
     async def describe(self, name: str, *, timeout: float | None = None) -> dict[str, Any]:
-        return await self._transport.link.read(
-            "agents.describe", self._transport.seconds(timeout), name
-        )
+        return await self._transport.ask("agents.describe", timeout, name)
 
     async def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
     ) -> dict[str, Any]:
-        return await self._transport.link.read(
-            "agents.inspect", self._transport.seconds(timeout), name, limit
-        )
+        return await self._transport.ask("agents.inspect", timeout, name, limit)
 
     async def dead_letters(  # pyright: ignore[reportIncompatibleMethodOverride]
         self, name: str | None = None

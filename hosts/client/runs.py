@@ -90,8 +90,7 @@ class RemoteRun(Run[R]):
     ) -> dict[str, Any]:
         check_page(offset, limit)
         fields = {"id": self.id, "limit": limit} | ({} if offset is None else {"offset": offset})
-        seconds = self._transport.seconds(timeout)
-        return await self._transport.link.read(WIRE_PREFIX + "runs.timeline", seconds, None, fields)
+        return await self._transport.ask(WIRE_PREFIX + "runs.timeline", timeout, None, fields)
 
     async def _ask_again(self) -> None:
         link, before = self._transport.link, self.heard
@@ -277,5 +276,4 @@ class RemoteRuns(Runs):
 
     async def _request(self, operation: str, timeout: float | None, **fields: Any) -> Any:
         given = {name: value for name, value in fields.items() if value is not None}
-        seconds = self._transport.seconds(timeout)
-        return await self._transport.link.read(WIRE_PREFIX + operation, seconds, None, given)
+        return await self._transport.ask(WIRE_PREFIX + operation, timeout, None, given)

@@ -96,25 +96,21 @@ class RemoteTopic(Topic[Any]):
         return TopicWatch(Member(share, first, retry, timeout_s), self._kind)
 
     async def info(self, *, timeout: float | None = None) -> dict[str, Any]:
-        seconds = self._transport.seconds(timeout)
-        return await self._answer(self._transport.link.read("topic.info", seconds, self._where))
+        return await self._answer(self._transport.ask("topic.info", timeout, self._where))
 
     async def _dead_page(self, group: str, after: str, timeout: float | None) -> dead_letters.Page:
         call = ("topic.dead_letters", self._transport.seconds(timeout), self._where, group, after)
         return await self._answer(self._transport.link.read(*call))
 
     async def retry(self, id: str, *, timeout: float | None = None) -> bool:
-        call = (
-            "topic.retry",
-            self._transport.seconds(timeout),
-            self._where,
-            dead_letters.check_id(id),
-        )
-        return await self._answer(self._transport.link.change(*call))
+        return await self._change("topic.retry", timeout, dead_letters.check_id(id))
 
     async def forget(self, listener: str, *, timeout: float | None = None) -> bool:
-        call = ("topic.forget", self._transport.seconds(timeout), self._where, listener)
-        return await self._answer(self._transport.link.change(*call))
+        return await self._change("topic.forget", timeout, listener)
+
+    async def _change(self, name: str, timeout: float | None, argument: str) -> bool:
+        seconds = self._transport.seconds(timeout)
+        return await self._answer(self._transport.link.change(name, seconds, self._where, argument))
 
     async def purge(self, *, timeout: float | None = None) -> int:
         return (await self._request("topics.purge", timeout))["purged"]

@@ -6,7 +6,7 @@ A client tracks its leases by its own clock, as a host does, so they do not depe
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
@@ -76,6 +76,10 @@ class RemoteTransport:
 
     def seconds(self, timeout: float | None) -> float:
         return self.link.timeout_s if timeout is None else check_timeout(timeout)
+
+    def ask(self, name: str, timeout: float | None, *args: Any) -> Awaitable[Any]:
+        """Send a request that changes nothing, with a caller's timeout or the default."""
+        return self.link.read(name, self.seconds(timeout), *args)
 
     async def read_time_ms(self, timeout: float | None) -> int | None:
         """Return the cluster time, or None if the group has none."""

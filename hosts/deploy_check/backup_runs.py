@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
-from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
 
 from quorate.consistency.replica.states import KeyState
 from quorate.consistency.store.visible_state import View, strong_view, view_of
@@ -17,7 +15,6 @@ from quorate.core.machine.store import TABLES
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.raft.state_adapter import STATE_FORMAT
-from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.agents.runs.rows import OVER, RUNS, RunRow, StepRow, agent_and_id, read_run
 from quorate.hosts.agents.runs.run import steps_of
@@ -27,9 +24,7 @@ from quorate.hosts.agents.state.reads import with_large_value
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.format import Part
 from quorate.hosts.backup.reader import BackupFile
-from quorate.hosts.backup.restore import NO_LOOP
-
-COMMIT_BYTES_MAX: Final = 16 << 20
+from quorate.hosts.backup.restore import NO_LOOP, load_tables
 
 
 class Snapshot:
@@ -86,24 +81,5 @@ def snapshot_of(path: str | Path) -> Generator[Snapshot, None, None]:
         TemporaryDirectory(prefix="quorate-check-") as folder,
         closing(Disks().open(Path(folder, "state"), TABLES, STATE_FORMAT, {})) as engine,
     ):
-        rest = _load_tables(engine, BackupFile(path).parts())
+        rest = load_tables(engine, BackupFile(path).parts())
         yield Snapshot(Machine(StateStore(engine, NO_LOOP, tables=TABLES)), rest)
-
-
-def _load_tables(engine: Engine, parts: Iterator[Part]) -> Iterator[Part]:
-    """Write the tables, which come first in a backup, and return the remaining parts."""
-    unsaved_bytes, rest = 0, parts
-    for part in parts:
-        if part[0] != "table":
-            rest = chain([part], parts)
-            break
-        writer = engine.writer()
-        assert writer is not None  # commits are blocking
-        for key, value in part[2]:
-            writer.put(part[1], key, value)
-            unsaved_bytes += len(key) + len(value)
-        if unsaved_bytes > COMMIT_BYTES_MAX:
-            unsaved_bytes = 0
-            engine.commit_blocking()
-    engine.commit_blocking()
-    return rest

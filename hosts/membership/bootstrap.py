@@ -27,8 +27,9 @@ from quorate.core.wire.mesh_interface import Links
 from quorate.hosts.datadir.diverged import has_quarantined
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.logs.reporter import listed
-from quorate.hosts.membership.readiness import PeerMetadata, waits_for, waits_for_copies
 from quorate.hosts.settings.config import Settings
+
+PeerMetadata = Mapping[str, str | int]
 
 FOUND = "found"
 AHEAD_AFTER_S = 3.0
@@ -182,32 +183,85 @@ class Bootstrap:
         return self._mesh.about(peer) or ({} if self._mesh.is_up(peer) else None)
 
     def waits_for(self, leader: str | None) -> str | None:
-        """Explain why this host cannot serve or vote, or return None if it can."""
+        """Explain why this host cannot serve or vote, or return None if it can.
+
+        No explanation advises deleting a data folder.
+        """
         if self._mesh is None or not self._configuration.members:
             return self._waits_for or None
         if leader is None and (copies := self.waits_for_copies()):
             return copies
-        journal = self._journal
-        return waits_for(
-            self._host_id,
-            journal.folder_id,
-            self._configuration,
-            self._about,
-            leader=leader,
-            doubt=journal.doubt,
-        )
+        own = self._configuration.get(self._host_id)
+        if own is None:
+            return None
+        if leader is None:
+            return self._waits_for_majority()
+        if own.role == "learner":  # the rest is about a vote, which a learner never waits for
+            return None
+        if doubt := self._journal.doubt:
+            return f"{doubt}; it has no vote until it has caught up"
+        if (
+            not self._configuration.names(self._host_id, self._journal.folder_id)
+            or own.role == "staging"
+        ):
+            return "its data folder is new to the group: it votes once it has caught up"
+        return None
 
     def waits_for_copies(self) -> str | None:
-        """Explain why no leader can be elected, if copied data folders are the reason."""
+        """Explain why no leader can be elected, if copied data folders are the reason.
+
+        The first sentence gives the reason, and the rest gives the remedy.
+        """
         if self._driver is None or self._driver.node.leader is not None:
             return None
         journal = self._journal
         copies = set(self._driver.node.elections.peers_in_doubt)
         if journal.doubt:
             copies.add(self._host_id)
-        return waits_for_copies(
-            self._host_id, journal.folder_id, self._configuration, self._about, copies
+        configuration = self._configuration
+        away, lost = self._missing_voters()
+        present = set(configuration.voters) - {*away, *lost}
+        copied = sorted(present.intersection(copies))
+        if not copied or not (away or lost) or len(present) - len(copied) >= configuration.quorum:
+            return None
+        names = ", ".join(copied)
+        subject = f"folders of {names} are copies" if copied[1:] else f"folder of {names} is a copy"
+        return (
+            f"the data {subject} and may lack acknowledged writes, so an election needs all voters "
+            f"or {configuration.quorum} with their original folders. Start "
+            f"{', '.join(away + lost)} with the existing data. If that data is lost for good, run "
+            "`quorate recover` on the newest folder"
         )
+
+    def _waits_for_majority(self) -> str | None:
+        configuration = self._configuration
+        away, lost = self._missing_voters()
+        if len(configuration.voters) - len(away) - len(lost) >= configuration.quorum:
+            return None  # they are about to elect a leader
+        parts = [f"{', '.join(away)} cannot be reached"] if away else []
+        if lost:
+            parts.append(f"{', '.join(lost)} came back with a different data folder")
+        return (
+            f"{configuration.quorum} of {len(configuration.voters)} voters must be available with "
+            f"their data: {', and '.join(parts)}. If that data is permanently lost, run `quorate "
+            "recover` on a surviving folder"
+        )
+
+    def _missing_voters(self) -> tuple[list[str], list[str]]:
+        """Return the unreachable voters, and those that returned with another data folder."""
+        away: list[str] = []
+        lost: list[str] = []
+        for voter in self._configuration.voters:
+            metadata = (
+                {"folder": self._journal.folder_id}
+                if voter == self._host_id
+                else self._about(voter)
+            )
+            if metadata is None:
+                away.append(voter)
+            elif not self._configuration.names(voter, str(metadata.get("folder", ""))):
+                lost.append(voter)
+        return away, lost
 
     # --- creating the group -----------------------------------------------------------------------
 

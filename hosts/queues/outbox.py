@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 
 from quorate.core import codec
@@ -186,18 +187,13 @@ class JobOutbox(LeaderTask):
         return len(jobs)
 
     def _first(self, queue: str, count: int) -> list[NewJob]:
-        jobs, size_bytes, start = list[NewJob](), 0, ""
-        while len(jobs) < count and (
-            page := self._group.machine.kv_range(
-                prefix=outbox_key(queue, ""), start=start, ns=OUTBOX, limit=PAGE_ROWS
-            )
-        ):
-            for job in map(read_job, page):
-                size_bytes += size_of_job(job)
-                if len(jobs) == count or size_bytes > BYTES_MAX:
-                    return jobs
-                jobs.append(job)
-            start = page[-1].key + "\0"
+        jobs, size_bytes = list[NewJob](), 0
+        rows = self._group.machine.kv_rows(outbox_key(queue, ""), OUTBOX, step=PAGE_ROWS)
+        for job in map(read_job, islice(rows, max(0, count))):
+            size_bytes += size_of_job(job)
+            if size_bytes > BYTES_MAX:
+                break
+            jobs.append(job)
         return jobs
 
     def stop(self) -> None:

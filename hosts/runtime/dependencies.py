@@ -18,10 +18,11 @@ from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.wire.mesh import Mesh
 from quorate.core.wire.mesh_interface import LinksFactory
 from quorate.hosts.agents.placement.load import SystemProbe
-from quorate.hosts.backup.database_copies import Copies, OpenStores
+from quorate.hosts.backup.database_copies import Copies
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.model.context import Probe
 from quorate.hosts.stalls.suspend_detector import SuspendDetector
+from quorate.hosts.stores.stores import Stores
 
 
 class Waker(Protocol):
@@ -40,7 +41,7 @@ class HostDependencies:
     open_mesh: LinksFactory = Mesh
     open_folder: Callable[..., DataFolder] = DataFolder
     """Takes the same arguments as `DataFolder`."""
-    make_copies: Callable[[DataFolder, OpenStores], Copies] = Copies
+    make_copies: Callable[[DataFolder, Stores], Copies] = Copies
     make_probe: Callable[[], Probe] = SystemProbe
     make_waking: Callable[[asyncio.AbstractEventLoop, Callable[[], object]], Waker] = (
         SuspendDetector

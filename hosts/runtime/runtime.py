@@ -62,6 +62,7 @@ from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.partition.stores import PartitionStores
+from quorate.hosts.partition.view import PartitionEvent
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
@@ -180,13 +181,13 @@ class Runtime(Hooks):
         )
         self._malformed: MalformedMessage | None = None
         """Set if the Raft message that is being handled turns out to be malformed."""
-        self.stores = Stores(self)
+        self.stores = Stores(self, self.dependencies.fresh_bytes)
         self.group.error_log.report = self.stores.on_problem
         self.caches = Caches(self.group, self.leases, self.stores.key_versions)
         self.replication = PartitionStores(self, self.stores)
         self.partition = self.replication.partition
         context = _agent_context(self)
-        self.topics = Topics(context, self._start_topic_handler)
+        self.topics = Topics(context, self._start_topic_handler, self.leases.session)
         self.queues = Jobs(self.group, self.relay.is_up)
         self.queues.workers.default_grace_s = settings.drain_timeout_s
         self._queue_maintenance = Maintenance(context, self.queues)
@@ -194,6 +195,11 @@ class Runtime(Hooks):
             context, self.queues, self.topics, self._queue_maintenance.on_beat
         )
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
+        self.topics.publisher.cluster = lambda: self.folder.journal.group
+        self.topics.events.unreachable = lambda: self.partition.status().unreachable
+        self.queues.workers.on_drain = self.topics.stop_taking
+        self.stores.when_opened.append(self.topics.early.on_stores_opened)
+        self.partition.listeners.append(self._emit_partition)
         self.group.requests.handle(STOPPING, self._on_peer_stopping)
         self._waking: Waker | None = None
         copies = self.dependencies.make_copies(folder, self.stores)
@@ -451,6 +457,11 @@ class Runtime(Hooks):
 
     async def _start_topic_handler(self, kind: str, name: str) -> None:
         await self.agents.facade.start(kind, name, on_conflict="use_existing")
+
+    def _emit_partition(self, event: PartitionEvent) -> None:
+        payload = {"host": self.host_id, "peers": list(event.peers), "state": event.status.state}
+        subject = "partition.healed" if event.kind == "healed" else "partition.began"
+        self.topics.emit(subject, payload)
 
     def _on_woke(self) -> None:
         """Recheck leases after the process was suspended, so that holders learn what they lost.

@@ -10,7 +10,7 @@ from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.rpc import lane_of
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.leader import heartbeat_of
-from quorate.core.wire.auth import Auth, ServerTls, auth_from
+from quorate.core.wire.auth import Auth, auth_from
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.relay import Relay
@@ -102,12 +102,6 @@ def tls_files_of(settings: Settings) -> tuple[str, str, str] | None:
     """Return the paths of the certificate, its key and the CA, or None without TLS."""
     tls = settings.tls
     return None if tls is None else (str(tls.certificate), str(tls.key), str(tls.authority))
-
-
-def admin_tls_of(settings: Settings) -> ServerTls | None:
-    """Return the TLS configuration of the admin API, or None for plain HTTP."""
-    files = settings.admin_tls
-    return None if files is None else ServerTls(cert=files.certificate, key=files.key)
 
 
 def agent_settings_of(settings: Settings) -> AgentSettings:

@@ -24,7 +24,6 @@ from quorate.core.raft.members import Configuration
 from quorate.core.wire.mesh_interface import Links
 from quorate.hosts.agents.state import keys as agent_keys
 from quorate.hosts.datadir.folder import DataFolder
-from quorate.hosts.runtime.dependencies import HostDependencies
 from quorate.hosts.settings.config import Settings
 
 STORE = "st"
@@ -55,8 +54,6 @@ class StoreHost(Protocol):
     def driver(self) -> RaftDriver | None: ...
     @property
     def configuration(self) -> Configuration: ...
-    @property
-    def dependencies(self) -> HostDependencies: ...
 
     def on_fatal(self, error: BaseException) -> None: ...
 
@@ -143,7 +140,7 @@ class StoreParts:
         self.rebalancer.on_peer(peer, up)
 
     def on_ring(self, ring: Ring) -> None:
-        self.coordinator.on_ring(ring)
+        self.coordinator.ring = ring
         self.rebalancer.on_ring(ring)
         self.plane.on_ring(ring)
 

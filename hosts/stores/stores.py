@@ -66,8 +66,9 @@ class StoresWatcher(Watcher, Protocol):
 class Stores(StoreNotifier):
     """Manages the stores of one host. Accessing `request_handler` opens them."""
 
-    def __init__(self, host: StoreHost) -> None:
+    def __init__(self, host: StoreHost, fresh_bytes: Callable[[int], bytes]) -> None:
         self._host = host
+        self._fresh_bytes = fresh_bytes
         self._kv = KV(host.group, NAMESPACE)
         self._open: StoreParts | None = None
         self._beat = NO_TIMER
@@ -208,7 +209,7 @@ class Stores(StoreNotifier):
             rtt_s=host.mesh.rtt,
             strong_holders=self._strong_holders,
             cut_off=self.cut_off,
-            fresh_bytes=host.dependencies.fresh_bytes,
+            fresh_bytes=self._fresh_bytes,
             make_future=host.loop.create_future,
             on_problem=self.on_problem,
             on_fatal=host.on_fatal,
@@ -278,7 +279,7 @@ class Stores(StoreNotifier):
         if stores is not None and ids:
             stores.replica.on_members(ids)
             stores.rebalancer.on_members(ids)
-            stores.coordinator.on_members(ids)
+            stores.coordinator.members = frozenset(ids)
 
     def on_applied(self) -> None:
         """Handle newly applied Raft entries."""
@@ -332,7 +333,7 @@ class Stores(StoreNotifier):
         report, leader = stores.report(), host.group.leader
         holders = stores.rebalancer.absent_holders()
         stores.coordinator.on_leader(host.group.leads)
-        stores.coordinator.on_quorum(host.group.quorum_reachable)
+        stores.coordinator.quorum = host.group.quorum_reachable
         if host.group.leads:
             stores.coordinator.on_report(host.host_id, report, holders)
             self._propose()

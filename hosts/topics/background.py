@@ -166,6 +166,12 @@ class BackgroundWork:
             await self.group.read_point("linearizable", None)
         return bool(answer[1])
 
+    async def write_all(self, writes: Sequence[Command], together: int = 1) -> None:
+        """Write in as many transactions as needed. Each run of `together` writes stays in one."""
+        step = TXN_OPS_MAX // together * together
+        for at in range(0, len(writes), step):
+            await self.write([], writes[at : at + step])
+
     async def advance(
         self, key: str, mark: Any, steps: Iterable[Step], compares: Sequence[Command] = ()
     ) -> bool:

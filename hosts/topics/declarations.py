@@ -152,5 +152,4 @@ class PendingDeclarations:
             return
         writes = [rows.put(key, list(one)) for key, one in own.items() if kept.get(key) != one]
         writes += [rows.delete(key) for key in kept if key not in own]
-        for at in range(0, len(writes), TXN_OPS_MAX):
-            await self._background.write([], writes[at : at + TXN_OPS_MAX])
+        await self._background.write_all(writes)

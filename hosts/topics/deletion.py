@@ -14,7 +14,6 @@ from quorate.core import codec
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.kv import KV
 from quorate.core.machine import commands
-from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
 from quorate.hosts.topics.declarations import PendingDeclarations
@@ -106,9 +105,7 @@ class Deleter:
                 rows.RESTART + key, codec.dumps([name, last]), ttl, rows.NAMESPACE
             )
             writes += [restart, rows.delete(rows.GROUP + key)]
-        step = TXN_OPS_MAX // 2 * 2  # the two writes of a group stay in one transaction
-        for at in range(0, len(writes), step):
-            await self._background.write([], writes[at : at + step])
+        await self._background.write_all(writes, together=2)
         return len(groups)
 
     async def _delete_claims(self, topic: str, last: int, *, of_dead_letters: bool) -> None:
@@ -118,13 +115,10 @@ class Deleter:
             async for key, _ in rows.scan(self._group, kind, topic):
                 if int(key.rpartition("*")[2], 16) <= last:
                     keys.append(key[1:])
-        for at in range(0, len(keys), TXN_OPS_MAX // 3):
-            some = keys[at : at + TXN_OPS_MAX // 3]
-            # A claim may have become a dead letter meanwhile, which must not lose only its copy.
-            kinds = (rows.CLAIM, rows.COPY, rows.DEAD)
-            await self._background.write(
-                [], [rows.delete(kind + key) for key in some for kind in kinds]
-            )
+        # A claim may have become a dead letter meanwhile, which must not lose only its copy.
+        kinds = (rows.CLAIM, rows.COPY, rows.DEAD)
+        writes = [rows.delete(kind + key) for key in keys for kind in kinds]
+        await self._background.write_all(writes, together=len(kinds))
 
     async def _drop(self, topic: str, last: int) -> int:
         """Drop the messages up to `last`, and return their number."""

@@ -13,7 +13,6 @@ from math import ceil
 from operator import attrgetter
 from typing import Final, cast
 
-from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
@@ -108,5 +107,4 @@ class Retention:
                 steps = 0
                 await asyncio.sleep(0)
         writes = [rows.put(*one) for one in missed.items()]
-        for at in range(0, len(writes), TXN_OPS_MAX):
-            await self._background.write([], writes[at : at + TXN_OPS_MAX])
+        await self._background.write_all(writes)

@@ -28,6 +28,7 @@ from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import CHECK_ENTRIES
 from quorate.hosts.topics.publisher import draft_of
+from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from quorate.hosts.topics.subject_index import SubjectIndex
 from quorate.hosts.topics.topics import Topics
 from quorate.hosts.topics.watch import Reader, place_of
@@ -155,11 +156,10 @@ class Topic(Generic[T]):
 
         def begin() -> TopicWatch[T]:
             self._use()
-            where = (self.name, pattern, place)
             if not group:
-                return TopicWatch(self._topics.reader(*where), self._kind)
-            member = self._topics.member(*where, group=group, retry=policy, timeout_s=timeout)
-            return TopicWatch(member, self._kind)
+                return TopicWatch(self._topics.reader(self.name, pattern, place), self._kind)
+            which = ConsumerGroupId(self.name, group, pattern)
+            return TopicWatch(self._topics.member(which, place, policy, timeout), self._kind)
 
         return self._group.own_loop.call(begin)
 

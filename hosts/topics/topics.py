@@ -15,7 +15,6 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from quorate.core import codec
-from quorate.core.errors import InvariantBroken
 from quorate.core.group.leases import Lease
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.retry import Retry
@@ -46,10 +45,6 @@ from quorate.hosts.topics.watch import Place, Reader
 PAGE_TOPICS: Final = 16
 
 
-def _no_session() -> Awaitable[Lease]:
-    raise InvariantBroken("topics are used before they are connected to their host")
-
-
 class Topics:
     """The topics of one host.
 
@@ -58,7 +53,10 @@ class Topics:
     """
 
     def __init__(
-        self, context: AgentContext, start: Callable[[str, str], Awaitable[object]]
+        self,
+        context: AgentContext,
+        start: Callable[[str, str], Awaitable[object]],
+        session: Callable[[], Awaitable[Lease]],
     ) -> None:
         self._group = context.group
         self.background = background = BackgroundWork(context)
@@ -79,7 +77,7 @@ class Topics:
         self._delegated = RemoteGroupRequests()
         self.takes = StatelessWorkers(background, self.delegated)
         self._is_leaving = False
-        self.session: Callable[[], Awaitable[Lease]] = _no_session
+        self.session = session
 
     @property
     def has_groups(self) -> bool:
@@ -94,16 +92,10 @@ class Topics:
         )
 
     def member(
-        self,
-        topic: str,
-        pattern: str,
-        place: Place | None,
-        *,
-        group: str,
-        retry: Retry,
-        timeout_s: float | None,
+        self, which: ConsumerGroupId, place: Place | None, retry: Retry, timeout_s: float | None
     ) -> Member:
         """Return a new member of a consumer group, which starts at `place` if it is new."""
+        topic, group, pattern = which
         first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
         if (share := self._known_shares.get(key)) is None:
             share = self._known_shares[key] = GroupConsumer(self._sharing(), topic, group, pattern)

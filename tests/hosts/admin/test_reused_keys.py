@@ -73,7 +73,7 @@ def test_a_different_body_is_refused_by_every_host(count, monkeypatch):
 @pytest.mark.runner(1, run=with_cluster)
 async def test_every_route_with_contents_compares_them(cluster, ask, /):
     """Two requests that nothing but the check looks at: the handler never decides."""
-    fingerprints = cluster.hosts["a"]._admin._server.app[idempotency.FINGERPRINTS]
+    fingerprints = cluster.hosts["a"]._admin.app[idempotency.FINGERPRINTS]
     claim = fingerprints.claim
 
     async def used_before(scope, key, digest, timeout_s, **how):
