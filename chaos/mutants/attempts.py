@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.chaos.patches import Change
 from quorate.core import retry_policy
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.hosts.model.crashes import CrashRecord
-
-
-def _never(*_: object) -> None:
-    return None
 
 
 def _no_wait_s(*_: object) -> float:
@@ -33,15 +29,19 @@ def _mutant(name: str, change: Change, **world: object) -> Mutant:
 
 MUTANTS: tuple[Mutant, ...] = (
     _mutant(
-        "permanent-error-retried", (retry_policy, "is_permanent", _never), behaviours=["permanent"]
+        "permanent-error-retried",
+        (retry_policy, "is_permanent", do_nothing),
+        behaviours=["permanent"],
     ),
     _mutant(
-        "waiting-counts-as-attempt", (retry_policy, "retry_after_s", _never), behaviours=["waiting"]
+        "waiting-counts-as-attempt",
+        (retry_policy, "retry_after_s", do_nothing),
+        behaviours=["waiting"],
     ),
     _mutant("backoff-skipped", (retry_policy, "backoff_s", _no_wait_s), behaviours=["failing"]),
     _mutant(
         "crashes-not-counted",
-        (CrashRecord, "is_given_up", _never),
+        (CrashRecord, "is_given_up", do_nothing),
         faults=["poison"],
         kinds=["step", "message"],
     ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.chaos.mutants.agents import expire_without_a_majority
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.chaos.patches import Change
 from quorate.core.group.group import Group
 from quorate.core.group.lease_keeper import LeaseKeeper
@@ -13,10 +13,6 @@ from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.raft import leader
 from quorate.core.raft.leadership_transfer import LeadershipTransfer
 from quorate.core.wire.dialler import Resolver
-
-
-def _do_nothing(*_: object, **_options: object) -> None:
-    return None
 
 
 def _confirm_after_apply(group: Group, done: Callable[[bool], None]) -> None:
@@ -32,7 +28,7 @@ def _mutant(name: str, fault: str, *changes: Change, leader_is_faulty: bool = Tr
     return Mutant(name, "liveness", changes, world)
 
 
-_NO_HANDOVER: Change = (LeadershipTransfer, "resign", _do_nothing)
+_NO_HANDOVER: Change = (LeadershipTransfer, "resign", do_nothing)
 MUTANTS: tuple[Mutant, ...] = (
     _mutant(
         "commit-waits-for-all", "hung_disk", (leader, "committed_by", min), leader_is_faulty=False
@@ -44,7 +40,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "stalling_disk",
         _NO_HANDOVER,  # a handover would end the wait before any lease expires
         (Group, "confirm_leadership", _confirm_after_apply),
-        (LeaseClock, "postpone", _do_nothing),
+        (LeaseClock, "postpone", do_nothing),
         (LeaseKeeper, "_on_timer", expire_without_a_majority),
     ),
 )

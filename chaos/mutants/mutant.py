@@ -97,3 +97,7 @@ def live_only(
     """Declare a bug that only a test on real processes must detect. `bug` describes it."""
     test = LiveTest(bug, workload, nemesis, finds, settings or {})
     return Mutant(name, NO_SUBJECT, changes, live=test)
+
+
+def do_nothing(*_: object, **_options: object) -> None:
+    """Replace an action that the bug skips, or a test that it makes false."""

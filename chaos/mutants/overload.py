@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.core.admission import Admission
 
-
-def _admit(*_: object) -> None:
-    return None
-
-
-_NO_REFUSALS = (Admission, "on_arrival", _admit), (Admission, "on_start", _admit)
+_NO_REFUSALS = (Admission, "on_arrival", do_nothing), (Admission, "on_start", do_nothing)
 _AGENT_BURST = {"work": "agent", "bottleneck": "constant turns"}
 MUTANTS = (Mutant("admits-everything", "overload", _NO_REFUSALS, _AGENT_BURST),)

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.hosts.agents.runs.step_gate import StepGate
 
-
-def _forget_step(*_: object) -> None:
-    return None
-
-
-MUTANTS = (Mutant("drain-cancels-steps", "routine", ((StepGate, "enter", _forget_step),)),)
+MUTANTS = (Mutant("drain-cancels-steps", "routine", ((StepGate, "enter", do_nothing),)),)

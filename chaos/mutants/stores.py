@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.mutants.mutant import REMOVING, LiveTest, live_only, mutant
+from quorate.chaos.mutants.mutant import REMOVING, LiveTest, do_nothing, live_only, mutant
 from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
@@ -261,10 +261,6 @@ def first_part_only(
     return None if found is None else (found[0], None)
 
 
-def _slowly(counter: PnCounter, wire: Any, cut: Any = None) -> bool | None:
-    return None
-
-
 def _larger(counter: PnCounter, actor: int, seq: int, mine: Entry, theirs: Entry) -> bool:
     """Merge two versions of a writer's count by taking the larger one."""
     joined = (max(mine[0], theirs[0]), max(mine[1], theirs[1]), *max(mine[2:], theirs[2:]))
@@ -416,7 +412,7 @@ MUTANTS = (
     ),
     live_only(
         "counter-merged-by-max",
-        (PnCounter, "merge_wire", _slowly),
+        (PnCounter, "merge_wire", do_nothing),
         (PnCounter, "same_dot", _larger),
         bug="two versions of a writer's count are merged by taking the larger",
         workload="crdts",

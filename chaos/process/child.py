@@ -18,6 +18,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -53,21 +54,17 @@ def python_command(module: str, settings: Mapping[str, Any] | None = None) -> li
     return [sys.executable, "-m", module, *([] if settings is None else [json.dumps(settings)])]
 
 
+@dataclass(eq=False, repr=False)
 class Child:
     """A child process. Create one with `start` or `spawn`."""
 
-    def __init__(
-        self,
-        name: str,
-        process: asyncio.subprocess.Process,
-        quoted_log: Path | None,
-        on_event: Callable[[Event], None] | None,
-    ) -> None:
-        self.name = name
-        self.pid = process.pid
-        self._process = process
-        self._quoted_log = quoted_log
-        self._on_event = on_event
+    name: str
+    _process: asyncio.subprocess.Process
+    _quoted_log: Path | None
+    _on_event: Callable[[Event], None] | None
+
+    def __post_init__(self) -> None:
+        self.pid = self._process.pid
         self._last_error = ""
         self._ids = itertools.count(1)
         self._replies: dict[int | None, asyncio.Future[Event]] = {}

@@ -83,8 +83,7 @@ def cut(
 
     def heal() -> None:
         nemesis.note("heal", what)
-        for link in links:
-            network.unblock(link)
+        network.unblock_all(links)
 
     nemesis.later(*for_s, rng, heal)
 
@@ -158,18 +157,13 @@ def flap(nemesis: Nemesis, rng: random.Random) -> None:
 
     def block() -> None:
         notice_s = rng.choice((0.0, 0.05))
-        for link in links:
-            network.block(link, notice_s)
-
-    def unblock() -> None:
-        for link in links:
-            network.unblock(link)
+        network.block_all(links, notice_s)
 
     for step in range(rng.randint(3, 8)):
         at = step * 0.25
         nemesis.later(at, at + 0.05, rng, block)
-        nemesis.later(at + 0.1, at + 0.2, rng, unblock)
-    nemesis.later(2.3, 2.4, rng, unblock)
+        nemesis.later(at + 0.1, at + 0.2, rng, lambda: network.unblock_all(links))
+    nemesis.later(2.3, 2.4, rng, lambda: network.unblock_all(links))
 
 
 def reset(nemesis: Nemesis, rng: random.Random) -> None:

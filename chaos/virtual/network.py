@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -354,6 +354,14 @@ class Network:
         if connection is not None and connection.held:
             connection.last_arrival = max(connection.last_arrival, self.queue.now + RETRANSMIT_S)
             self.queue.after(RETRANSMIT_S, lambda: self._deliver_held(link, connection))
+
+    def block_all(self, links: Iterable[Link], notice_s: float) -> None:
+        for link in links:
+            self.block(link, notice_s)
+
+    def unblock_all(self, links: Iterable[Link]) -> None:
+        for link in links:
+            self.unblock(link)
 
     def _deliver_held(self, link: Link, connection: Connection) -> None:
         """Deliver the held bytes. Until now, bytes that were still under way have joined them."""

@@ -30,7 +30,6 @@ class AgentProcess:
 
     host: str
     process: Incarnation
-    loop: Any
     queue: EventQueue
     record: Record
     register: OutsideRegister
@@ -52,17 +51,17 @@ class Worker(Agent):
     async def on_start(self) -> None:
         self._is_here()
         await asyncio.sleep(self.args.get("start_s", 0.0))
-        self._came_up(started=True)
+        self._came_up()
         if self.site.host in self.args.get(START_FAILS, ()):
             raise PlannedError(START_FAILS)
 
     async def on_activate(self) -> None:
         self._is_here()
-        self._came_up(started=False)
+        self._came_up()
 
-    def _came_up(self, *, started: bool) -> None:
+    def _came_up(self) -> None:
         site = self.site
-        row = ActivationStart(site.queue.now, self.name, self.life, self.epoch, site.host, started)
+        row = ActivationStart(site.queue.now, self.name, self.life, self.epoch, site.host)
         site.record.activated.append(row)
 
     async def on_checkpoint(self) -> Any:
@@ -154,7 +153,7 @@ class Worker(Agent):
         site = self.site
         token = self.fence.check()
         self._act()
-        await site.register.write(site.process, turn, token, site.loop.create_future)
+        await site.register.write(site.process, turn, token)
 
     def _send(self, target: str, message: int, relayed: dict[str, Any]) -> None:
         source = f"agent {self.name}.{self.epoch}"

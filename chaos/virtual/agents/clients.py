@@ -57,7 +57,7 @@ class Clients:
             (partial(self._from_any_host, self._burst), 8),
             (partial(self._from_any_host, self._relay), 6),
             (partial(self._from_any_host, self._start), 2 * mix.lives_weight),
-            (self._race, 2),
+            (lambda: self._race_for(self._rng.choice(self.names)), 2),
             (partial(self._from_any_host, self._stop), mix.lives_weight),
             (partial(self._from_any_host, self._move), mix.moves_weight),
             (partial(self._from_any_host, self._whereis), 3),
@@ -234,9 +234,6 @@ class Clients:
             )
 
         return self.do(host, "start", name, start, {"policy": policy, **args})
-
-    def _race(self) -> None:
-        self._race_for(self._rng.choice(self.names))
 
     def _race_for(self, name: str) -> None:
         """Start and call an agent from all hosts at once."""

@@ -6,8 +6,8 @@ for seconds, and arrive even if their sender has been killed.
 
 from __future__ import annotations
 
+import asyncio
 import random
-from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.virtual.agents.history import Effect, Record, TurnRow
@@ -25,13 +25,11 @@ class OutsideRegister:
         self._queue, self._rng, self._record = queue, rng, record
         self._highest: dict[str, int] = {}
 
-    def write(
-        self, incarnation: Incarnation, turn: TurnRow, token: int, make_future: Callable[[], Any]
-    ) -> Any:
+    def write(self, incarnation: Incarnation, turn: TurnRow, token: int) -> Any:
         """Send an effect. The future resolves to whether it was accepted, if the process
         survives.
         """
-        reply = make_future()
+        reply = asyncio.get_running_loop().create_future()
         delay = self._rng.uniform(*HOP_S)
         if self._rng.random() < LATE_PROBABILITY:
             delay += self._rng.random() * LATE_S

@@ -81,8 +81,6 @@ class ActivationStart:
     life: int
     epoch: int
     host: str
-    started: bool
-    """Whether `on_start` ran, as opposed to `on_activate`."""
 
 
 @dataclass(slots=True)

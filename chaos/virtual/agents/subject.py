@@ -93,7 +93,6 @@ class AgentsSubject(Subject):
         site = AgentProcess(
             host=machine.id,
             process=incarnation,
-            loop=machine.loop,
             queue=self.world.queue,
             record=self.record,
             register=self.register,

@@ -46,15 +46,10 @@ def island(nemesis: Nemesis, rng: random.Random) -> None:
         return
     nemesis.note("island", leader.id)
     links = network.of(leader.id)
-    for link in links:
-        network.block(link, 0.0)
-
-    def heal() -> None:
-        for link in links:
-            network.unblock(link)
+    network.block_all(links, 0.0)
 
     nemesis.later(3.0, 4.0, rng, lambda: compact(nemesis, rng, share=1.0))
-    nemesis.later(4.0, 5.0, rng, heal)
+    nemesis.later(4.0, 5.0, rng, lambda: network.unblock_all(links))
 
 
 FAULTS: dict[str, Kind] = {

@@ -11,6 +11,7 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
+from quorate.chaos.virtual.faults import between
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis
 from quorate.core.errors import QuorateError, StorageFull
@@ -39,13 +40,8 @@ def island(nemesis: Nemesis, rng: random.Random) -> None:
     nemesis.note("island", "+".join(inside))
     for friend in friends:
         network.links[friend, leader.id].fault.slow_s = rng.choice((0.0, 2.0, 4.0, 6.0))
-    links = [
-        link
-        for link in network.links.values()
-        if (link.source in inside) != (link.target in inside)
-    ]
-    for link in links:
-        network.block(link, 0.0)
+    links = between(nemesis, list(inside))
+    network.block_all(links, 0.0)
     _trickle(leader, rng.randint(3, 50))
 
     def go_on_elsewhere() -> None:
@@ -69,8 +65,7 @@ def island(nemesis: Nemesis, rng: random.Random) -> None:
             now.spawn(_quietly(host.transfer_leadership(leader.id, timeout=1.0)))
 
     def heal() -> None:
-        for link in links:
-            network.unblock(link)
+        network.unblock_all(links)
         for friend in friends:
             network.links[friend, leader.id].fault.slow_s = 0.0
 

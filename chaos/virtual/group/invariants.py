@@ -11,7 +11,6 @@ from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal import Journal
 
-FINDINGS_MAX = 20
 MESSAGES_PER_S_MAX = 4_000
 """The limit for one link. A burst normally has a few hundred."""
 OUTBOX_MESSAGES_MAX = 2_000
@@ -46,15 +45,14 @@ def _holds(journal: Journal, index: int, term: int) -> bool:
 
 
 class RaftInvariants:
-    """Collects violations in order. `stop` is called after each one."""
+    """Reports each violation to `find`."""
 
     def __init__(
-        self, history: History, transcript: Transcript, stop: Callable[[], object] | None = None
+        self, history: History, transcript: Transcript, find: Callable[[str], None]
     ) -> None:
         self._history = history
         self._transcript = transcript
-        self._stop = stop
-        self.findings: list[str] = []
+        self.find = find
         self.truth: dict[int, AppliedEntry] = {}
         self.leaders: dict[int, str] = {}
         self.promises: dict[str, ReportedState] = {}
@@ -65,14 +63,6 @@ class RaftInvariants:
         self._commits: dict[str, int] = {}
         self._turns: dict[str, tuple[float, int]] = {}
         self._messages: dict[tuple[str, str], int] = {}
-
-    def find(self, text: str) -> None:
-        """Report a violation."""
-        if len(self.findings) < FINDINGS_MAX:
-            self.findings.append(text)
-            self._transcript.note("FOUND", text)
-            if self._stop is not None:
-                self._stop()
 
     # --- events ---------------------------------------------------------------------------------
 

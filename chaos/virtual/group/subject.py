@@ -47,7 +47,7 @@ class GroupSubject(Subject):
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
         self.history = History()
-        self.watch = RaftInvariants(self.history, world.transcript, self._on_finding)
+        self.watch = RaftInvariants(self.history, world.transcript, world.find)
         rng = random.Random(f"{self.name} {options.seed}")
         load = options.more.get("load")
         drawn = draw_load(rng)
@@ -65,9 +65,6 @@ class GroupSubject(Subject):
         self._quiet_since: float | None = None
         self._quiet_term = 0
         self._last_index = 0
-
-    def _on_finding(self) -> None:
-        self.world.findings.append(self.watch.findings[-1])
 
     def changes(self) -> tuple[Change, ...]:
         return (*telling(self.watch, self.history), *small_raft(self._raft))

@@ -70,7 +70,7 @@ def one_way_cut(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     links = nemesis.world.network.of(machine.id)
     links = [link for link in links if (link.source == machine.id) == outbound]
     notice_s = rng.choice(NOTICE_S)
-    _block(nemesis, links, notice_s)
+    nemesis.world.network.block_all(links, notice_s)
     return f"it cannot {'send' if outbound else 'receive'} (noticed after {notice_s:g} s)"
 
 
@@ -80,7 +80,7 @@ def broken_link(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     excluded = (machine, world.leader())
     peer = rng.choice([other.id for other in world.machines.values() if other not in excluded])
     links = [world.network.links[pair] for pair in ((machine.id, peer), (peer, machine.id))]
-    _block(nemesis, links, notice_s)
+    nemesis.world.network.block_all(links, notice_s)
     return f"its link to {peer} is broken (noticed after {notice_s:g} s)"
 
 
@@ -95,7 +95,7 @@ def flapping(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     def block() -> None:
         for link in links:
             link.fault.ends_down += 1
-        _block(nemesis, links, notice_s)
+        nemesis.world.network.block_all(links, notice_s)
 
     def unblock() -> None:
         for link in links:
@@ -129,11 +129,6 @@ def slow_lookups(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
     for link in world.network.of(machine.id):
         world.machines[link.source].spawn(redial(link))
     return f"its links are reset, and lookups {'now ' * is_known}take {lookup_s:.1f} s"
-
-
-def _block(nemesis: Nemesis, links: list[Link], notice_s: float) -> None:
-    for link in links:
-        nemesis.world.network.block(link, notice_s)
 
 
 Phase = tuple[Callable[[], object], float]

@@ -140,8 +140,7 @@ class Injector:
             world.queue.after(outage_s, repair)
         elif kind == "partition":
             notice_s = rng.choice((0.0, 0.3, 2.0))
-            for link in world.network.of(machine.id):
-                world.network.block(link, notice_s)
+            world.network.block_all(world.network.of(machine.id), notice_s)
             world.queue.after(outage_s, repair)
         else:
             world.queue.after(max(map(self._stutter, everyone)), repair)

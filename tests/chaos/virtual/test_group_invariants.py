@@ -34,7 +34,10 @@ def journal(terms: list[int], *, term: int, vote: str | None = None) -> Journal:
 
 
 def watch(history: History | None = None) -> RaftInvariants:
-    return RaftInvariants(history or History(), Transcript(lambda: 0.0))
+    findings = []
+    seen = RaftInvariants(history or History(), Transcript(lambda: 0.0), findings.append)
+    seen.findings = findings
+    return seen
 
 
 def ack(match: int, term: int) -> dict[str, Any]:
