@@ -64,17 +64,12 @@ def python_version() -> str:
 
 def count(extra: Callable[[], object] | None = None) -> dict[str, float]:
     """Return each count per write. `extra` runs with each proposal, to inject a slowdown."""
-    loop = VirtualLoop()
-    try:
-        return loop.run_until_complete(_count(loop, extra))
-    finally:
-        loop.close()
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        return runner.run(_count(extra))
 
 
-async def _count(
-    loop: asyncio.AbstractEventLoop, extra: Callable[[], object] | None
-) -> dict[str, float]:
-    group = CountedGroup(loop)
+async def _count(extra: Callable[[], object] | None) -> dict[str, float]:
+    group = CountedGroup(asyncio.get_running_loop())
     group.extra = extra
     found: dict[str, float] = {}
     try:

@@ -38,21 +38,19 @@ class CastyCommands(AgentCommands):
         self.hosts = len(settings["peers"])
         self.left = asyncio.Event()
 
-    async def ready(self, command: Command) -> dict[str, Any]:
+    async def ready(self, command: Command) -> None:
         """Wait until this node sees all members."""
         async with asyncio.timeout(command["within_s"]):
             while self._alive() < self.hosts:  # noqa: ASYNC110 - it has no event for that
                 await asyncio.sleep(JOIN_POLL_S)
-        return {}
 
     def _alive(self) -> int:
         return sum(member.status == "alive" for member in self.system.members)
 
-    async def drain(self, command: Command) -> dict[str, Any]:
+    async def drain(self, command: Command) -> None:
         """Leave the cluster gracefully, which is casty's equivalent of a drain."""
         await self.system.__aexit__(None, None, None)
         self.left.set()
-        return {}
 
     def _kind(self, name: str) -> Any:
         return getattr(actors, name.partition("/")[0].partition("-")[0])

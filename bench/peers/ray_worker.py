@@ -184,23 +184,21 @@ class Driver:
         """Return at once, because Ray does not passivate idle actors."""
         return {"active": 0}
 
-    async def kill_node(self, command: Command) -> dict[str, Any]:
+    async def kill_node(self, command: Command) -> None:
         """Send SIGKILL to the node and all its processes."""
         node = self.nodes[command["host"]]
         for pid in self._pids(node):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self.callers.pop(command["host"], None)
-        return {}
 
-    async def renew_node(self, command: Command) -> dict[str, Any]:
+    async def renew_node(self, command: Command) -> None:
         """Replace a killed node with a new one."""
         host = command["host"]
         self.cluster.remove_node(self.nodes[host], allow_graceful=False)
         self.nodes[host] = self._add_node(host)
         self._add_caller(host)
         await asyncio.gather(*(one.rename.remote(self._names()) for one in self.callers.values()))
-        return {}
 
     async def processes(self, command: Command) -> list[int]:
         return self._pids(self.nodes[command["host"]])

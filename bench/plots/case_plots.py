@@ -28,7 +28,7 @@ def growth(found: Found) -> Figure | None:
     memory = {name: [(x, y) for x, y in points if y > 0] for name, points in memory.items()}
     if not costs:
         return None
-    made, axes = style.figure(1, 2, 4.4)
+    made, axes = style.figure(2, 4.4)
     style.lines(axes[0], costs, style.pens(costs))
     style.lines(axes[1], memory, style.pens(memory))
     axes[0].set_title("Cost of an operation")
@@ -39,7 +39,7 @@ def growth(found: Found) -> Figure | None:
     for one in axes:
         style.scaled(one.xaxis, "items (log)")
     axes[1].legend(fontsize=8)
-    style.legend_below(made, axes[:1], 3)
+    style.legend_below(made, axes[0], 3)
     return made
 
 
@@ -49,7 +49,7 @@ def hosts(found: Found) -> Figure | None:
     if not rows:
         return None
     named = [{**row, "hosts": row["voters"] + row["learners"], "kind": _kind(row)} for row in rows]
-    made, axes = style.figure(1, 2, 3.6)
+    made, axes = style.figure(2, 3.6)
     for one, figure, divide, label in (
         (axes[0], "one_p50_us", 1000.0, "p50 of one client, ms"),
         (axes[1], "ops_per_s", 1.0, "per s, 256 in flight"),
@@ -60,7 +60,7 @@ def hosts(found: Found) -> Figure | None:
         style.ticks_where_measured(one.xaxis, series)
         style.scaled(one.yaxis, label, log=False)
         one.set_ylim(bottom=0)
-    style.legend_below(made, axes[:1])
+    style.legend_below(made, axes[0])
     return made
 
 
@@ -74,7 +74,7 @@ def delays(found: Found) -> Figure | None:
     series = data.lines(rows, ("call", "where"), "one_way_ms", "p50_us", 1000)
     if not series:
         return None
-    made, (axes,) = style.figure(1, 1, 5.0)
+    made, (axes,) = style.figure(1, 5.0)
     style.lines(axes, series, style.pens(series))
     style.scaled(axes.yaxis, "p50 of one client, ms (log)")
     axes.set_xscale("symlog", linthresh=1)
@@ -82,7 +82,7 @@ def delays(found: Found) -> Figure | None:
     axes.set_xlim(-0.2, furthest * 1.3 + 0.2)
     style.scaled(axes.xaxis, "delay of each link, ms one way", log=False)
     style.ticks_where_measured(axes.xaxis, series)
-    style.legend_below(made, [axes], 3)
+    style.legend_below(made, axes, 3)
     return made
 
 
@@ -93,7 +93,7 @@ def partition(found: Found) -> Figure | None:
         return None
     calls = list(dict.fromkeys(row["call"] for row in rows))
     cuts = list(dict.fromkeys(row["cut"] for row in rows))
-    made, axes = style.figure(1, len(cuts), 1.6 + 0.42 * len(calls), sharey=True)
+    made, axes = style.figure(len(cuts), 1.6 + 0.42 * len(calls), sharey=True)
     for one, cut in zip(axes, cuts, strict=True):
         for n, side in enumerate(("minority", "majority")):
             pen = style.pen(n)
@@ -105,7 +105,7 @@ def partition(found: Found) -> Figure | None:
         one.set_title(f"The {cut} is isolated")
         one.set_xlabel("% of the calls answered in time")
     axes[0].set_yticks(range(len(calls)), calls[::-1])
-    style.legend_below(made, axes[:1])
+    style.legend_below(made, axes[0])
     return made
 
 
@@ -115,7 +115,7 @@ def staleness(found: Found) -> Figure | None:
     if not rows:
         return None
     names = [f"{row['written']} writes, {row['read']} reads" for row in rows]
-    made, axes = style.figure(1, 3, 1.6 + 0.42 * len(rows), sharey=True)
+    made, axes = style.figure(3, 1.6 + 0.42 * len(rows), sharey=True)
     pen = style.pen(0)
     for one, figure, label in (
         (axes[0], "stale_percent", "% of the reads stale"),
@@ -139,7 +139,7 @@ def paced(found: Found) -> Figure | None:
     rows = _rows(found, "paced")
     if not rows:
         return None
-    made, axes = style.figure(1, 2, 4.2, sharey=True)
+    made, axes = style.figure(2, 4.2, sharey=True)
     for one, figure in zip(axes, ("p50_us", "p99_us"), strict=True):
         series = data.lines(rows, ("call",), "percent", figure, 1000)
         style.lines(one, series, style.pens(series))
@@ -147,7 +147,7 @@ def paced(found: Found) -> Figure | None:
         style.scaled(one.xaxis, "% of closed-loop throughput", log=False)
         style.ticks_where_measured(one.xaxis, series)
     style.scaled(axes[0].yaxis, "latency from when it was due, ms (log)")
-    style.legend_below(made, axes[:1], 3)
+    style.legend_below(made, axes[0], 3)
     return made
 
 
@@ -158,7 +158,7 @@ def overload(found: Found) -> Figure | None:
         return None
     goodput = data.lines(rows, ("operation",), "offered_ratio", "goodput_percent")
     latency = data.lines(rows, ("operation",), "offered_ratio", "p99_us", 1000)
-    made, axes = style.figure(1, 2, 3.8, sharex=True)
+    made, axes = style.figure(2, 3.8, sharex=True)
     for panel, series in zip(axes, (goodput, latency), strict=True):
         style.lines(panel, series, style.pens(goodput))
         style.scaled(panel.xaxis, "offered load, times the capacity (log)")
@@ -166,7 +166,7 @@ def overload(found: Found) -> Figure | None:
     style.scaled(axes[0].yaxis, "goodput, % of the capacity", log=False)
     style.scaled(axes[1].yaxis, "p99 of successful calls, ms (log)")
     axes[0].set_ylim(bottom=0)
-    style.legend_below(made, axes[:1])
+    style.legend_below(made, axes[0])
     return made
 
 
@@ -181,14 +181,14 @@ def sizes(found: Found) -> Figure | None:
     if not alone:
         return None
     many = data.lines(list(most.values()), ("op",), "value_bytes", "mb_per_s")
-    made, axes = style.figure(1, 2, 4.2)
+    made, axes = style.figure(2, 4.2)
     style.lines(axes[0], alone, style.pens(alone))
     style.lines(axes[1], many, style.pens(alone))
     style.scaled(axes[0].yaxis, "p50 of one client, ms (log)")
     style.scaled(axes[1].yaxis, "MB/s, concurrent clients (log)")
     for one in axes:
         style.scaled(one.xaxis, "value size, bytes (log)")
-    style.legend_below(made, axes[:1])
+    style.legend_below(made, axes[0])
     return made
 
 
@@ -209,7 +209,7 @@ def times(found: Found) -> Figure | None:
             listed.append((f"agent move, 1 MB ({row['where']})", values))
     if not listed:
         return None
-    made, (axes,) = style.figure(1, 1, 1.3 + 0.5 * len(listed))
+    made, (axes,) = style.figure(1, 1.3 + 0.5 * len(listed))
     for n, (_, values) in enumerate(reversed(listed)):
         pen = style.pen(0)
         spread = [n + 0.28 * math.sin(2.4 * k) for k in range(len(values))]

@@ -13,8 +13,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import matplotlib
-from matplotlib.backends.backend_agg import FigureCanvasAgg
-from matplotlib.backends.backend_svg import FigureCanvasSVG
 from matplotlib.figure import Figure
 from matplotlib.ticker import FixedLocator, FuncFormatter, NullFormatter, NullLocator
 
@@ -90,11 +88,11 @@ def pen(n: int) -> Pen:
     return Pen(COLOURS[n % len(COLOURS)], MARKS[n % len(MARKS)], DASHES[n % len(DASHES)])
 
 
-def figure(rows: int, columns: int, height_inches: float, **more: Any) -> tuple[Figure, list[Any]]:
-    """A figure and its axes, row by row."""
+def figure(columns: int, height_inches: float, **more: Any) -> tuple[Figure, list[Any]]:
+    """A figure and its one row of axes."""
     made = Figure(figsize=(WIDTH_INCHES, height_inches), layout="constrained")
-    grid: Any = made.subplots(rows, columns, squeeze=False, **more)
-    return made, [axes for row in grid for axes in row]
+    grid: Any = made.subplots(1, columns, squeeze=False, **more)
+    return made, list(grid[0])
 
 
 def drawn(draw: Callable[[dict[str, Any]], Figure | None], found: dict[str, Any]) -> Figure | None:
@@ -107,7 +105,6 @@ def as_png(made: Figure) -> bytes:
     out = io.BytesIO()
     canvas: Any = made
     with _MPL.rc_context(SETTINGS):
-        FigureCanvasAgg(made)
         canvas.savefig(out, format="png", dpi=PNG_DOTS_PER_INCH)
     return out.getvalue()
 
@@ -117,7 +114,6 @@ def as_svg(made: Figure, name: str) -> str:
     out = io.BytesIO()
     canvas: Any = made
     with _MPL.rc_context({**SETTINGS, "svg.hashsalt": name}):
-        FigureCanvasSVG(made)
         canvas.savefig(out, format="svg", metadata={"Date": None, "Creator": None})
     return out.getvalue().decode()
 
@@ -165,13 +161,11 @@ def ticks_where_measured(axis: Any, series: Mapping[str, Sequence[Point]]) -> No
     axis.set_minor_locator(NullLocator())
 
 
-def legend_below(made: Figure, axes: Sequence[Any], columns: int = 4) -> None:
-    """Put one legend for all axes below them, where it cannot cover a point."""
+def legend_below(made: Figure, axes: Any, columns: int = 4) -> None:
+    """Put the legend of `axes` below the figure, where it cannot cover a point."""
     found: dict[str, Any] = {}
-    for one in axes:
-        handles, labels = one.get_legend_handles_labels()
-        for handle, label in zip(handles, labels, strict=True):
-            found.setdefault(label, handle)
+    for handle, label in zip(*axes.get_legend_handles_labels(), strict=True):
+        found.setdefault(label, handle)
     if found:
         whole: Any = made
         whole.legend(found.values(), found, loc="outside lower center", ncols=columns, fontsize=9)

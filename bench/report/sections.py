@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from quorate.bench.cases.agents_delivery import OPS
@@ -52,7 +52,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
         systems: The description of each system, by name.
     """
 
-    def section(question: str, title: str, blocks: Callable[[Any], Blocks]) -> list[Block]:
+    def section(question: str, title: str, blocks: Callable[[Any], Iterable[Block]]) -> list[Block]:
         if not (result := found.get(question)):
             return []
         skipped = [_note(f"skipped: {result['missing']}")] if "missing" in result else []
@@ -74,7 +74,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
         *section("reads", "Linearizable reads", lambda rows: _loads(rows, systems)),
         *section("idle", "Idle host, the worst of three", _idle),
         sentences(failover=_failover, transfer=_transfer, restart=_restart, catch_up=_catch_up),
-        *section("tradeoffs", "What each level costs", lambda one: iter(tradeoffs.blocks(one))),
+        *section("tradeoffs", "What each level costs", tradeoffs.blocks),
         *section("levels", "Levels of consistency", _levels),
         sentences(lag=_lag, repair=_repair, heal=_heal),
         *section("delays", "Delays between the hosts", _delays),
@@ -83,7 +83,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
         *section("paced", "Calls at a fixed rate", _paced),
         *section("overload", "Overload", overload_blocks),
         *section("bytes", "Bytes on disk and network", _bytes),
-        *section("topics", "Topics and queues", lambda rows: iter([topics_table(rows)])),
+        *section("topics", "Topics and queues", lambda rows: [topics_table(rows)]),
         *calls,
         Lines(CALLS_NOTE if calls else ()),
         *section("agents_delivery", "What delivery costs", _delivery),
@@ -435,8 +435,8 @@ def _operation(rows: list[Row], system: str, what: str, many: str) -> Row:
     return {**loaded, "system": system, "what": what, "p50_us": metric(one, "p50_us")}
 
 
-def delivery_table(rows: list[Row]) -> Table:
-    """Return the cost of each delivery guarantee, relative to a strong turn and to at_most_once."""
+def _delivery(rows: list[Row]) -> Blocks:
+    """Yield the cost of each delivery guarantee, relative to a strong turn and to at_most_once."""
     operations = {what: _operation(rows, OURS, what, "200 callers") for what in OPS}
 
     def versus(name: str, field: str) -> list[Column]:
@@ -451,7 +451,7 @@ def delivery_table(rows: list[Row]) -> Table:
             (f"{name} vs. at_most_once", plain),
         ]
 
-    return Table.of(
+    yield Table.of(
         operations.values(),
         label("Message", "{what}"),
         figure("p50, one caller (us)", "p50_us"),
@@ -460,22 +460,18 @@ def delivery_table(rows: list[Row]) -> Table:
         figure("CPU per message (us)", "cpu_us_per_op"),
         *versus("CPU", "cpu_us_per_op"),
     )
-
-
-def _delivery(rows: list[Row]) -> Blocks:
-    yield delivery_table(rows)
     yield _note(
         "A tell is timed from the call to the sending agent until the recipient has the message.",
         "An ask is timed until its answer. For an ask, the at_most_once baseline is a plain ask.",
     )
 
 
-def steps_table(rows: list[Row]) -> Table:
-    """Return the cost of a durable step in quorate and DBOS, relative to a strong write."""
+def _steps(rows: list[Row]) -> Blocks:
+    """Yield the cost of a durable step in quorate and DBOS, relative to a strong write."""
     names = dict.fromkeys((row["system"], row["case"].split(", ")[0]) for row in rows)
     operations = [_operation(rows, system, what, MANY) for system, what in names]
     write = _operation(rows, OURS, WRITE, MANY)
-    return Table.of(
+    yield Table.of(
         sorted(operations, key=lambda row: row["system"] != OURS),
         label("Operation (100 bytes)", "{system}: {what}"),
         figure(f"p50, {ONE} (ms)", "p50_us", 1000),
@@ -485,10 +481,6 @@ def steps_table(rows: list[Row]) -> Table:
         figure("CPU per op (us)", "cpu_us_per_op"),
         figure(f"CPU vs. {WRITE}", "cpu_us_per_op", metric(write, "cpu_us_per_op")),
     )
-
-
-def _steps(rows: list[Row]) -> Blocks:
-    yield steps_table(rows)
     yield _note(
         "A step's time is one twentieth of a 20-step run, including the run's start and end."
     )

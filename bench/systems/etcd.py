@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import re
 import shutil
 import subprocess
 import time
@@ -79,14 +80,8 @@ class Etcd(System):
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:
-        client = next(
-            (
-                line.split()[1]
-                for line in (CLIENT / "go.mod").read_text().splitlines()
-                if line.strip().startswith("go.etcd.io/etcd/client/v3 ")
-            ),
-            "unknown",
-        )
+        found = re.search(r"etcd/client/v3 (\S+)", (CLIENT / "go.mod").read_text())
+        client = found[1] if found else "unknown"
         return {
             "version": etcd_version(),
             "hosts": "three processes on 127.0.0.1, default settings, logging errors only",
@@ -130,18 +125,17 @@ class Etcd(System):
             for child in self.children.values():
                 child.check_alive()
             try:
-                for host, row in (await self._status()).items():
-                    if row["leads"]:
-                        return host
+                if leaders := await self._leaders():
+                    return leaders[0]
             except ChildFailed as error:
                 last = error
             await asyncio.sleep(LEADER_POLL_S)
         raise last
 
-    async def _status(self) -> dict[str, dict[str, Any]]:
+    async def _leaders(self) -> list[str]:
         endpoints = list(self.peers.values())
         rows = await self.client.call("status", endpoints=endpoints, timeout_s=15.0)
-        return {host: rows[url] for host, url in self.peers.items()}
+        return [host for host, url in self.peers.items() if rows[url]["leads"]]
 
     async def _load_at(self, hosts: list[str], work: Work) -> Load:
         endpoints = [self.peers[host] for host in hosts]

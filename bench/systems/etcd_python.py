@@ -43,16 +43,16 @@ class EtcdPython(Etcd):
     async def start_client(self) -> None:
         await self._start_client("http_load")
 
-    async def _status(self) -> dict[str, dict[str, Any]]:
-        found: dict[str, dict[str, Any]] = {}
+    async def _leaders(self) -> list[str]:
+        found: list[str] = []
         for host, url in self.peers.items():
             status = await self.client.call(
                 "post", url=url, path="/v3/maintenance/status", body={}, timeout_s=15.0
             )
             if not isinstance(status.get("header"), dict):
                 raise ChildFailed(f"etcd {host} gave no status: {status}")
-            leads = status.get("leader", "0") == status["header"].get("member_id")
-            found[host] = {"leads": leads}
+            if status.get("leader", "0") == status["header"].get("member_id"):
+                found.append(host)
         return found
 
     async def _load_at(self, hosts: list[str], work: Work) -> Load:

@@ -105,12 +105,11 @@ class AgentCommands(ABC):
 
     # --- watching ---------------------------------------------------------------------------------
 
-    async def watch(self, command: Command) -> dict[str, Any]:
+    async def watch(self, command: Command) -> None:
         """Call each named agent every `interval_s` until `unwatch`."""
         calls = {name: self.call(name, command["op"]) for name in command["names"]}
         self._watch = AgentProber(calls, command["interval_s"], command["ask_timeout_s"])
         await self._watch.start(command["within_s"])
-        return {}
 
     def _present_watch(self) -> AgentProber:
         if self._watch is None:

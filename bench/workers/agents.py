@@ -120,9 +120,8 @@ class AgentHostCommands(AgentCommands, HostCommands):
         """Move everything off this host."""
         return {"moved": await self.agents.drain(timeout=command["within_s"])}
 
-    async def undrain(self, command: Command) -> dict[str, Any]:
+    async def undrain(self, command: Command) -> None:
         await self.agents.undrain()
-        return {}
 
     async def stop_agents(self, command: Command) -> int:
         return await self.agents.stop_matching(command["text"], timeout=command["within_s"])

@@ -42,21 +42,19 @@ def item(number: int, count: int) -> int:
 class GrowthCommands(StoreCommands, AgentHostCommands):
     """The commands of the growth benchmark."""
 
-    async def prepare(self, command: Command) -> Any:
+    async def prepare(self, command: Command) -> None:
         """Define the store and start the agents that will be called."""
         self.grown = self.host.store(STORE)
         await self.grown.put("first", 0)
         if command["agents"]:
             names = await self.make({"prefix": "echo", "count": ASKED})
             self.asked = [self.call(name, "ask") for name in names]
-        return {}
 
-    async def add_learner(self, command: Command) -> Any:
+    async def add_learner(self, command: Command) -> None:
         """Add a waiting host as a learner, and return once it is a member."""
         await self.host.members.add(
             command["learner"], command["address"], role="learner", timeout=FILL_TIMEOUT_S
         )
-        return {}
 
     # --- filling ----------------------------------------------------------------------------------
 

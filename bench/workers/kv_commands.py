@@ -40,16 +40,7 @@ class HostCommands:
 
     async def status(self, command: Command) -> dict[str, Any]:
         status = self.host.status()
-        keys = (
-            "role",
-            "leader",
-            "term",
-            "commit_index",
-            "applied_index",
-            "last_index",
-            "revision",
-            "failure",
-        )
+        keys = ("role", "leader", "term", "commit_index", "applied_index", "revision")
         return {key: status.get(key) for key in keys}
 
     async def totals(self, command: Command) -> dict[str, int]:
@@ -75,15 +66,10 @@ class HostCommands:
         count = len(keys)
         if command["op"] == "put":
             value = os.urandom(command["value_bytes"])
-
-            def operation(n: int) -> Awaitable[object]:
-                return kv.put(keys[n % count], value, timeout=CALL_TIMEOUT_S)
-        else:
-
-            def operation(n: int) -> Awaitable[object]:
-                return kv.get(keys[n % count], timeout=CALL_TIMEOUT_S)
-
-        return await answer_load(operation, command)
+            return await answer_load(
+                lambda n: kv.put(keys[n % count], value, timeout=CALL_TIMEOUT_S), command
+            )
+        return await answer_load(lambda n: kv.get(keys[n % count], timeout=CALL_TIMEOUT_S), command)
 
     async def flood(self, command: Command) -> dict[str, Any]:
         """Keep writing in the background, and return once the load has covered `keys` keys."""

@@ -68,7 +68,7 @@ class ProbeCommands(StoreCommands):
         )
         return done.to_json()
 
-    async def fill_strong(self, command: Command) -> dict[str, Any]:
+    async def fill_strong(self, command: Command) -> None:
         """Write this host's share of the strong keys, so that linearizable reads find a value."""
         put, value = self.store.put, self.value
         await asyncio.gather(
@@ -77,7 +77,6 @@ class ProbeCommands(StoreCommands):
                 for key in self.own
             )
         )
-        return {}
 
     # --- network partition ------------------------------------------------------------------------
 
@@ -189,15 +188,13 @@ class ProbeCommands(StoreCommands):
             state.begun.set()
         return {"rows": rows}
 
-    async def versions_begun(self, command: Command) -> dict[str, Any]:
+    async def versions_begun(self, command: Command) -> None:
         """Wait until the first version is acknowledged or the writer has stopped."""
         await self._writers[command["key"]].begun.wait()
-        return {}
 
-    async def stop_versions(self, command: Command) -> dict[str, Any]:
+    async def stop_versions(self, command: Command) -> None:
         """Stop writing after the current version."""
         self._writers[command["key"]].stopped = True
-        return {}
 
     async def read_versions(self, command: Command) -> dict[str, Any]:
         """Read the key `per_s` times per second for `seconds`.

@@ -51,7 +51,7 @@ class StoreCommands(HostCommands):
 
     # --- levels -----------------------------------------------------------------------------------
 
-    async def open(self, command: Command) -> Any:
+    async def open(self, command: Command) -> None:
         """Define the stores and write this host's share (`own`) of the keys.
 
         Each host shuffles the full key list differently for loads that use all keys.
@@ -71,7 +71,6 @@ class StoreCommands(HostCommands):
             await asyncio.gather(
                 *(self.store.put(key, self.value, timeout=OPEN_TIMEOUT_S) for key in chunk)
             )
-        return {}
 
     def _reading(self, level: str, bound_ms: int = 0) -> Call:
         store, session = self.store, self._session
@@ -150,14 +149,13 @@ class StoreCommands(HostCommands):
             await asyncio.sleep(POLL_S)
         return {"at_ns": time.monotonic_ns()}
 
-    async def flush(self, command: Command) -> dict[str, Any]:
+    async def flush(self, command: Command) -> None:
         """Flush all deferred writes to disk now, so that the next load does not pay for them."""
         replica = self.host.runtime.stores.replica
         replica.settle()
         flushed: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         replica.flush(flushed.set_result)
         await flushed
-        return {}
 
     async def content(self, command: Command) -> str:
         """A digest of every key and state of the store `bench`, as the Merkle tree has it."""
@@ -165,11 +163,10 @@ class StoreCommands(HostCommands):
         replica.settle()
         return f"{replica.tree(STORE).root():x}"
 
-    async def values(self, command: Command) -> dict[str, Any]:
+    async def values(self, command: Command) -> None:
         """Write `count` keys from `first` on, each once, at the eventual level."""
         numbers = range(command["first"], command["first"] + command["count"])
         await asyncio.gather(*(self.store.put(key_of(n), self.value) for n in numbers))
-        return {}
 
     # --- lag --------------------------------------------------------------------------------------
 
@@ -215,7 +212,7 @@ class StoreCommands(HostCommands):
 
     # --- repair -----------------------------------------------------------------------------------
 
-    async def load_states(self, command: Command) -> dict[str, Any]:
+    async def load_states(self, command: Command) -> None:
         """Merge, log and sync states from `actor` into the replica, as an exchange would.
 
         The `count` keys start at `first` and are `step` apart.
@@ -240,7 +237,7 @@ class StoreCommands(HostCommands):
                 if failed:
                     raise ValueError(failed)
             await asyncio.sleep(0)
-        return await self.flush(command)
+        await self.flush(command)
 
     async def repair(self, command: Command) -> dict[str, Any]:
         """Run one exchange with `peer` over the whole store, and return its report."""

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.bench.__main__ import main
 from quorate.bench.load.durable_runs import whole_runs
-from quorate.bench.report.sections import steps_table
+from quorate.bench.report.sections import _steps
 from quorate.bench.systems import dbos
 
 pytestmark = pytest.mark.processes
@@ -31,8 +31,8 @@ def test_the_window_ends_with_the_last_run() -> None:
 def test_a_step_stands_beside_a_write_if_that_was_measured() -> None:
     write: dict[str, Any] = {"system": "quorate", "case": "strong write, one caller", "p50_us": 2e3}
     step: dict[str, Any] = {"system": "dbos-sqlite", "case": "step, one caller", "p50_us": 5e3}
-    assert steps_table([step, write]).rows[1] == ("dbos-sqlite: step", "5.00", "2.50", *"----")
-    assert steps_table([step]).rows == [("dbos-sqlite: step", "5.00", *"-----")]
+    assert next(_steps([step, write])).rows[1] == ("dbos-sqlite: step", "5.00", "2.50", *"----")
+    assert next(_steps([step])).rows == [("dbos-sqlite: step", "5.00", *"-----")]
 
 
 @pytest.mark.parametrize(("question", "named"), [("agents_runs", True), ("agents_calls", False)])
