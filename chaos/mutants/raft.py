@@ -5,7 +5,6 @@ Codes such as S1 are names for `--plant`.
 
 from __future__ import annotations
 
-import operator
 import shutil
 import time
 from collections.abc import Callable
@@ -20,7 +19,7 @@ from quorate.chaos.mutants.mutant import (
     mutant,
 )
 from quorate.chaos.patches import Change
-from quorate.core.group import proposer, submitter
+from quorate.core.group import submitter
 from quorate.core.group.pending import Batch, Ended, Pending
 from quorate.core.group.proposer import Proposer
 from quorate.core.raft import compaction, driver, node
@@ -39,7 +38,7 @@ from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from quorate.core.raft.state import Snapshot
 from quorate.core.storage.folder import make_folder
-from quorate.hosts.datadir import folder
+from quorate.hosts.datadir import folder, reserve
 from quorate.hosts.runtime import runtime
 
 FILLING = {"kinds": ("fill_disks",)}
@@ -362,8 +361,8 @@ MUTANTS = (
         world={"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
     ),
     # A command is never empty, so these classify none and all as adding data.
-    _mutant("no-reserve", (proposer, "adds_data", operator.not_), world=FILLING),
-    _mutant("deletes-need-space", (proposer, "adds_data", operator.truth), world=FILLING),
+    _mutant("no-reserve", (reserve, "adds_data", lambda *_: False), world=FILLING),
+    _mutant("deletes-need-space", (reserve, "adds_data", lambda *_: True), world=FILLING),
     _mutant("S11", with_part(NoCheckQuorum), with_part(NoPreVote), with_driver(UnconfirmedReads)),
     _mutant(
         "S12",

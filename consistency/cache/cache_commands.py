@@ -191,6 +191,8 @@ class CacheCommands:
     ) -> Applied:
         command = commands.txn(compares, then)
         size = size_bytes + 128 + 64 * (len(compares) + len(then))
+        if self._group.space.is_full and self._group.space.adds_data(command):
+            self._group.space.charge(size)  # raises, because not even a job should wait for a cache
         index, term, answer = await self._group.propose(command, size, timeout)
         results.raise_for(answer, "cache")
         return Applied(term, index, answer[0], bool(answer[1]))

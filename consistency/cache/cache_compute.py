@@ -23,7 +23,7 @@ from quorate.consistency.cache.records import (
     describe,
 )
 from quorate.core import codec
-from quorate.core.errors import LimitExceeded, QuorateError, Unavailable
+from quorate.core.errors import LimitExceeded, QuorateError, StorageFull, Unavailable
 from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.group import Group
 from quorate.core.group.leases import Lease
@@ -70,17 +70,20 @@ class CacheComputations:
         seen = self.reader.seen_now(self.group.machine, plan.depends_on, versions)
         flight = self.flights.new_flight()
         self.flights.live.add(flight.id)
-        gone = False
+        gone = is_full = False
         try:
             try:
                 started = await self.flights.take_off(
                     key, flight, lease, lookup=lookup, depends_on=seen
                 )
+            except StorageFull:
+                started, is_full = None, True
             finally:
                 begun()
             if started is None or not started.held:
                 gone = True  # there is no record to release
-                return False, None
+                self.counts["not_kept"] += is_full
+                return (True, await _call(fn)) if is_full else (False, None)
             self.counts["taken_over"] += lookup.flight is not None
             try:
                 value = await self._run(fn, lease)
@@ -114,8 +117,7 @@ class CacheComputations:
         lease.when_lost(on_lost)
         raised: type[BaseException] | None = None
         try:
-            found: Any = fn()
-            return await found if isawaitable(found) else found
+            return await _call(fn)
         except BaseException as error:
             raised = type(error)
             raise
@@ -178,3 +180,8 @@ class CacheComputations:
         except Unavailable:
             return False
         return done.held
+
+
+async def _call(fn: Compute) -> Any:
+    found: Any = fn()
+    return await found if isawaitable(found) else found

@@ -39,7 +39,7 @@ from quorate.core.group.pending import (
     Waiter,
 )
 from quorate.core.group.send_window import SendWindow
-from quorate.core.group.space_quota import SpaceQuota, adds_data
+from quorate.core.group.space_quota import SpaceQuota
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
 
@@ -251,8 +251,8 @@ class Proposer:
             if room_ops <= 0 or (room_bytes < size_bytes and (admitted or not is_free)):
                 break
             refusal = backlog.is_standing and backlog.admission.on_start(ticket_of(pending), now)
-            if is_limited and not refusal and adds_data(pending.command):
-                refusal = self.space.refusal_of(size_bytes)
+            if is_limited and not refusal and self.space.adds_data(pending.command):
+                refusal = self.space.try_charge(size_bytes)
             if refusal:
                 late.append((pending, refusal))
                 continue

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from quorate.consistency.replica.replica import STATE_TABLES
 from quorate.core.errors import StorageFull, Unavailable
@@ -19,15 +19,13 @@ from quorate.core.machine.store import TABLES
 from quorate.core.raft.state import Done
 from quorate.core.raft.state_adapter import STATE_FORMAT
 from quorate.core.storage.engine import Engine
-from quorate.core.storage.folder import DATA_FILE, free_bytes, remove_tree
+from quorate.core.storage.folder import DATA_FILE, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
+from quorate.core.storage.rewrite import missing_bytes
 from quorate.core.storage.state_store import StateStore
 from quorate.core.tasks import shield
 from quorate.hosts.datadir.folder import COPIES, STORES_FORMAT, DataFolder
 from quorate.hosts.stores.stores import Stores
-
-RESERVE_BYTES: Final = 64 << 20
-"""The disk space that must remain free after a copy."""
 
 T = TypeVar("T")
 
@@ -154,10 +152,10 @@ class Copies:
         used = engine.get("used_bytes", 0) if isinstance(engine, dict) else 0  # pyright: ignore[reportUnknownVariableType, reportUnknownMemberType]
         wanted = used if isinstance(used, int) else 0
         path = self._data.path
-        if free_bytes(path) < wanted + RESERVE_BYTES:
+        if (missing := missing_bytes(path, wanted)) > 0:
             raise StorageFull(
-                f"a copy of {wanted} bytes does not fit beside the data in {path}: free space on "
-                "its file system; nothing was written"
+                f"a copy of the data in {path} needs {(missing >> 20) + 1} MiB more than are free: "
+                "free space on its file system; nothing was written"
             )
 
 

@@ -80,7 +80,7 @@ class Compactor:
         """Near the reserve, a smaller gain is worth a rewrite, as soon as the copy fits."""
         if self._reserve.is_near:
             live_bytes = file.live_bytes()
-            gain_bytes_min = max(self._reserve.size_bytes, live_bytes) // 8
+            gain_bytes_min = max(self._reserve.reserve_bytes, live_bytes) // 8
             with suppress(OSError):
                 fits = missing_bytes(file.path, live_bytes) <= 0
                 return fits and free_pages_bytes(file) >= gain_bytes_min

@@ -19,6 +19,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.rpc import Reply
 from quorate.core.group.space_quota import COPIES
 from quorate.core.raft.driver import RaftDriver
+from quorate.hosts.datadir.data_growth import adds_data
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.datadir.free_pages import free_pages_bytes
 from quorate.hosts.datadir.usage import DiskUsage
@@ -29,6 +30,7 @@ RESERVE_BYTES_MAX: Final = 256 << 20
 AMPLE_BYTES: Final = 1 << 30
 AMPLE_CHECK_S, LOW_CHECK_S = 1.0, 0.1
 REPORT_VALID_S: Final = 5.0
+REFUSAL_SHOWN_S: Final = 10.0
 SCAN_EVERY_S: Final = 60.0
 TRANSFER_EVERY_S: Final = 10.0
 
@@ -44,19 +46,26 @@ class DiskReserve:
     is_up: Callable[[str], bool]
 
     def __post_init__(self) -> None:
-        self.size_bytes = 0
+        self.reserve_bytes = 0
         self.headroom_bytes = math.inf
         self._reports: dict[str, tuple[float, float]] = {}
         """By peer, its headroom and when that expires."""
         self._timer = NO_TIMER
-        self._transfer_at = self._scan_at = -math.inf
+        self._transfer_at = self._scan_at = self._refused_at = -math.inf
         self._raft: RaftDriver | None = None
         self.group.requests.handle(HEADROOM, self._on_report)
+        self.group.space.adds_data = lambda command: adds_data(self.group, command)
+
+    @property
+    def is_refusing(self) -> bool:
+        """Whether this host has just refused writes. In a burst, that begins above the reserve."""
+        is_recent = self.group.clock.monotonic() < self._refused_at + REFUSAL_SHOWN_S
+        return is_recent or self.group.space.has_refused
 
     @property
     def is_near(self) -> bool:
         """Whether the disk will soon be down to its reserve, or already is."""
-        return self.headroom_bytes < self.size_bytes
+        return self.headroom_bytes < self.reserve_bytes
 
     def start(self, raft: RaftDriver) -> None:
         """Check the disk from now on."""
@@ -85,28 +94,28 @@ class DiskReserve:
             self.disk.refresh()  # so that health can say what uses the disk
         self._set_quota(raft)
         self._timer.cancel()
-        if self.size_bytes or self._reports:  # most simulated disks have no size, and get no timer
+        if self.reserve_bytes or self._reports:  # most simulated disks have no size
             wait_s = LOW_CHECK_S if is_low or self._reports else AMPLE_CHECK_S
             self._timer = group.scheduler.call_later(wait_s, self.check)
 
     def _measure(self) -> None:
         free_bytes, disk_bytes = self.folder.space()
-        self.size_bytes = min(RESERVE_BYTES_MAX, disk_bytes // 3)
-        if not disk_bytes or free_bytes >= AMPLE_BYTES + self.size_bytes:
+        self.reserve_bytes = min(RESERVE_BYTES_MAX, disk_bytes // 3)
+        if not disk_bytes or free_bytes >= AMPLE_BYTES + self.reserve_bytes:
             self.headroom_bytes = math.inf
             return
         # New data reuses free pages, so deleting helps even if the file is too large to be copied.
         files = self.disk.files()
         largest = max(files.values(), key=lambda file: file.map.used_bytes(), default=None)
-        reusable_bytes = min(free_pages_bytes(largest) if largest else 0, self.size_bytes // 2)
+        reusable_bytes = min(free_pages_bytes(largest) if largest else 0, self.reserve_bytes // 2)
         # What only a log holds so far is about to be stored a second time.
         unwritten_bytes = self.folder.state.store.dirty_bytes
         unwritten_bytes += files["stores/log"].live_bytes() if "stores/log" in files else 0
-        self.headroom_bytes = free_bytes + reusable_bytes - unwritten_bytes - self.size_bytes
+        self.headroom_bytes = free_bytes + reusable_bytes - unwritten_bytes - self.reserve_bytes
 
     def _limit_copies(self, raft: RaftDriver) -> None:
         """Shorten the logs and the history as the disk fills, in favour of live data."""
-        kept_bytes = max(self.headroom_bytes / 2, self.size_bytes / 8)
+        kept_bytes = max(self.headroom_bytes / 2, self.reserve_bytes / 8)
         raft.maintenance.room_bytes = kept_bytes
         self.group.machine.fit_events(kept_bytes)
         if self.stores.is_open:
@@ -123,10 +132,12 @@ class DiskReserve:
         room_bytes = majority[-1][0] if majority else self.headroom_bytes
         pending_bytes = group.submitter.proposer.inflight_bytes
         pending_bytes += self.stores.replica.writer.unsynced_bytes if self.stores.is_open else 0
+        if group.space.has_refused:
+            self._refused_at = now
         # The other hosts spend the same room until the next check.
         group.space.renew((room_bytes - COPIES * pending_bytes) / max(1, len(voters)))
         # The others will fill this disk, and a leader would then fail their calls.
-        is_outgrown = self.headroom_bytes <= 0 and room_bytes > self.size_bytes
+        is_outgrown = self.headroom_bytes <= 0 and room_bytes > self.reserve_bytes
         if is_outgrown and group.leads and now >= self._transfer_at:
             self._transfer_at = now + TRANSFER_EVERY_S
             raft.transfer(majority[0][1], lambda _: None)

@@ -368,10 +368,12 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
     effect = "strong reads and writes, locks and agent starts fail"
     reports = (found.own, *found.reports.values())
     copies = next(filter(None, (report.get("waits_for_copies") for report in reports)), "")
+    is_refusing = any(report.get("refuses_writes") for report in reports)
+    shortages = ("storage_full", "at_reserve", *(["space_limited"] if is_refusing else []))
     full = [
         host
         for host, report in sorted(found.reports.items())
-        if host in voters and (report.get("at_reserve") or report["storage_full"])
+        if host in voters and any(map(report.get, shortages))
     ]
     present = set(voters) - set(found.absent)
     if len(present) - len(full) < needed <= len(present):
@@ -479,7 +481,7 @@ def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedPro
 def _low_bytes(disk: dict[str, int]) -> float:
     """Return the free space below which a disk is low. Compaction must still have room then."""
     share_bytes = min(LOW_RATIO * disk["size_bytes"], ENOUGH_BYTES)
-    return max(share_bytes, LOW_BYTES + disk.get("copy_bytes", 0))
+    return max(share_bytes, min(LOW_BYTES, disk["size_bytes"] / 2) + disk.get("copy_bytes", 0))
 
 
 def _of_lag(found: Findings, host: str, report: Report) -> Iterator[DetectedProblem]:

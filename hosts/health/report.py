@@ -16,6 +16,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.core.raft.slow_member import SLOW_DISK
+from quorate.hosts.datadir.reserve import AMPLE_BYTES
 from quorate.hosts.health.status import latencies_of
 from quorate.hosts.model.context import Probe
 from quorate.hosts.runtime.runtime import Runtime
@@ -41,6 +42,8 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "disk": _disk(runtime),
         "disk_contents": _disk_contents(runtime),
         "at_reserve": runtime.reserve.headroom_bytes <= 0,
+        "space_limited": runtime.reserve.headroom_bytes < AMPLE_BYTES,
+        "refuses_writes": runtime.reserve.is_refusing,
         "damaged": runtime.group.machine.is_damaged,
         "paused": runtime.group.is_paused,
         "sync_s": round(runtime.raft.lag.sync_s, 3),

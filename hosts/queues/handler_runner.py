@@ -19,6 +19,7 @@ from quorate.core.background_calls import begin_background
 from quorate.core.error_logging import Cause
 from quorate.core.errors import JobLost, NotFound, QuorateError, Timeout, UsageError
 from quorate.core.group.large_values import Collected
+from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
@@ -201,8 +202,9 @@ class Worker:
                         verdict, threads = await self._do(job, stage, taken[0])
                     if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
                         verdict = await self._upload(job, stage, verdict[1])
-                    if threads:
-                        await self._outlast(job, verdict, threads, me)
+                    # Full disks can refuse a larger result, which must not hold up the fetcher.
+                    if threads or (verdict[0] == "finish" and len(verdict[1]) > SMALL_BYTES):
+                        await self._report_alone(job, verdict, threads, me)
                         place.leave()
                     else:  # the report and the request for the next job share a command
                         fetcher = workers.fetcher(queue, terms, capacity)
@@ -232,17 +234,17 @@ class Worker:
             cause = self._last_errors.pop((job.id, job.token))
             self._failures.job_failed(home.name, job.id, cause, is_dead=is_dead)
 
-    async def _outlast(
+    async def _report_alone(
         self,
         job: Job[Any],
         verdict: Verdict,
         threads: list[asyncio.Future[None]],
         me: asyncio.Task[Any],
     ) -> None:
-        """Report an attempt whose threads are still running, and wait for them."""
+        """Report an attempt without asking for a job, and wait for its remaining threads."""
         with suppress(JobLost):
             await self._workers.report(self._home.name, job.id, job.token, verdict)
-        if not self._is_stopping:
+        if threads and not self._is_stopping:
             self._idle[me] = None
             log.warning(
                 "queue %r: the handler of job %r timed out or lost its job, but its thread "

@@ -13,7 +13,16 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.error_logging import RepeatFilter
-from quorate.core.errors import JobLost, NotCommitted, NotFound, QuorateError, Refused, UsageError
+from quorate.core.errors import (
+    JobLost,
+    NotCommitted,
+    NotFound,
+    QuorateError,
+    Refused,
+    StorageFull,
+    UsageError,
+)
+from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.commands import JOBS_VERSION
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import (
@@ -282,7 +291,7 @@ class Jobs:
                 ids = self._old.unsure[take.taker]
                 named: list[Report] = [(id_, 0, "extend", None) for id_ in ids]
                 await writes.exchange(left_s, queue, named, None)
-            return (await writes.exchange(left_s, queue, reports, sent))[1]
+            return (await self._send(writes, left_s, queue, reports, sent))[1]
 
         ids = await self._write(left_s, write)
         if take is None or not ids:
@@ -312,7 +321,11 @@ class Jobs:
         """
         report = checked_report(id_, token, *verdict)
         key = checks.name(queue), round(left_s / TIMEOUT_STEP_S)
-        if not await self._reports.add(key, report, size_of(report), left_s):
+        if self._group.space.is_limited and size_of(report) > SMALL_BYTES:
+            (is_in_time,) = await self._report_batch(key, [report], left_s)  # it may be refused
+        else:
+            is_in_time = await self._reports.add(key, report, size_of(report), left_s)
+        if not is_in_time:
             raise JobLost(
                 f"job {id_!r} of queue {queue!r} no longer belongs to this worker: it was "
                 "cancelled, or not done within its ttl; nothing was changed"
@@ -323,9 +336,27 @@ class Jobs:
             if was_accepted and self._logged_takes.begins((id_, token), group.clock.monotonic()):
                 group.failures.job_failed(queue, id_, why, is_dead=row.status == "failed")
 
+    async def _send(
+        self,
+        writes: Writes,
+        left_s: float,
+        queue: str,
+        reports: Sequence[Report],
+        take: Take | None,
+    ) -> tuple[Sequence[int], Sequence[str]]:
+        """Send an exchange. A worker keeps its jobs while it repeats reports that find no space."""
+        try:
+            return await writes.exchange(left_s, queue, reports, take)
+        except StorageFull:
+            for id_, token, _, _ in reports:
+                job = self._group.machine.jobs.get(queue, id_)
+                if job and self._group.time.now_ms() >= job[0].renewed_ms + job[0].ttl_ms / 3:
+                    await writes.exchange(left_s, queue, [(id_, token, "extend", None)], None)
+            raise
+
     async def _report_batch(self, key: BatchKey, sent: list[Report], left_s: float) -> list[bool]:
         """Return whether each report came in time."""
-        lost, _ = await self._write(left_s, lambda by, s: by.exchange(s, key[0], sent, None))
+        lost, _ = await self._write(left_s, lambda by, s: self._send(by, s, key[0], sent, None))
         return [at not in lost for at in range(len(sent))]
 
     # --- inspection and administration ------------------------------------------------------------

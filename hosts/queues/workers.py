@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
-from quorate.core.errors import NotFound, QuorateError, Stopped, Unavailable
+from quorate.core.errors import NotFound, QuorateError, Stopped, StorageFull, Unavailable
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
@@ -326,9 +326,15 @@ class Workers:
     async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None:
         """Send a report until the cluster answers. Raises `JobLost` or `Stopped`."""
 
-        def attempt() -> Awaitable[None]:
+        async def attempt() -> None:
+            nonlocal verdict
             self._check_open()
-            return self.source.settle(CALL_S, queue, id_, token, verdict)
+            try:
+                await self.source.settle(CALL_S, queue, id_, token, verdict)
+            except StorageFull:
+                if verdict[0] == "finish" and not self._is_taking():
+                    verdict = "release", 0  # an expiry after the shutdown would use an attempt
+                raise
 
         await with_retries(
             self._transport.error_log, f"the update of a job of queue {queue!r}", attempt

@@ -8,7 +8,7 @@ import quorate
 from quorate import StorageFull
 from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.queues.support import on_three_hosts
+from tests.hosts.queues.support import on_three_hosts, run_on_three_hosts
 from tests.scenarios import FAST, run_scenario
 
 GIB = 1 << 30
@@ -148,3 +148,186 @@ async def test_a_sleeping_run_can_be_cancelled(cluster, beside):
     await run.cancel()
     await pause(10)
     assert run.status == "cancelled"
+
+
+class Sized(quorate.Agent):
+    async def on_activate(self):
+        await pause(2 if self.name == "result" else 0)
+
+    @quorate.durable
+    async def work(self, kind, size_bytes, padding):
+        if kind == "result":
+            return bytes(size_bytes)
+        undo = undo_produce if kind == "undo" else None
+        await quorate.step(
+            "produce", self.note if kind == "turn" else produce, size_bytes, undo=undo
+        )
+        return None
+
+    async def note(self, name):
+        await slow(name)
+        await self.state.put("note", name)
+
+    async def read(self):
+        return await self.state.get("note")
+
+    async def plan(self, data):
+        await self.remind("r", after=2, data=data)
+
+    async def on_reminder(self, id, data):
+        await self.note(data)
+
+    @quorate.on("reserve-news", "*", agent="handler")
+    async def on_news(self, message):
+        await self.note("handler")
+
+
+async def produce(size_bytes):
+    await slow(size_bytes)
+    return bytes(size_bytes)
+
+
+async def undo_produce(*_):
+    STARTED.append("undo")
+
+
+@on_three_hosts
+async def test_results_that_add_data_wait_and_others_drain(cluster, beside):
+    STARTED.clear()
+    host = cluster.hosts["a"]
+    queue = host.queue("q", retry=1)
+    values = [[100_000], [2 << 20], [10], [20], [50_000, bytes(60_000)]]
+    jobs = [await queue.put(value) for value in values]
+    await set_free(cluster, FULL)
+
+    async def handle(value):
+        return await produce(value[0])
+
+    beside(queue.work(handle, concurrency=3, ttl=3))
+    results = [beside(job) for job in jobs]
+    await pause(20)
+    assert [result.done() for result in results] == [False, False, True, True, True]
+    await set_free(cluster, AMPLE)
+    assert [len(await result) for result in results] == [value[0] for value in values]
+    assert len(STARTED) == len(jobs)
+
+
+@on_three_hosts
+async def test_repeating_a_refused_result_keeps_the_job(cluster, beside):
+    queue = cluster.hosts["a"].queue("q", retry=1)
+    await queue.put(1)
+    job = await anext(queue.take(ttl=3))
+    await set_free(cluster, FULL)
+    for _ in range(10):
+        with pytest.raises(StorageFull):
+            await job.done(bytes(100_000))
+        await pause(1)
+    await job.done()
+
+
+@on_three_hosts
+async def test_large_values_in_internal_records_are_charged(cluster, beside):
+    host, large = cluster.hosts["a"], bytes(10_000)
+    agent = host.agents.get(Sized, "s")
+    await set_free(cluster, FULL)
+    for write in (
+        agent.plan,
+        lambda value: host.agents.start(Sized, "new", args={"value": value}),
+    ):
+        with pytest.raises(StorageFull):
+            await write(large)
+        await write(b"small")
+
+
+@pytest.mark.parametrize("size_bytes", [10, 100_000, 2 << 20])
+@pytest.mark.parametrize("kind", ["step", "undo", "turn", "result"])
+@pytest.mark.runner(run=run_on_three_hosts)
+async def test_a_run_that_waits_for_space_can_be_deleted(cluster, beside, /, kind, size_bytes):
+    STARTED.clear()
+    host = cluster.hosts["a"]
+    run = await host.runs.start(host.agents.get(Sized, kind).work(kind, size_bytes, bytes(50_000)))
+    await pause(0.5)
+    await set_free(cluster, FULL)
+    await pause(8)
+    if (kind, size_bytes) != ("result", 10):
+        assert run.status == "running"
+        await run.cancel()
+    await pause(10)
+    await run.delete()
+    assert {"undo": [size_bytes, "undo"], "result": []}.get(kind, [size_bytes]) == STARTED
+
+
+@on_three_hosts
+async def test_refused_deliveries_are_held(cluster, beside):
+    STARTED.clear()
+    host, names = cluster.hosts["a"], ["handler", "reminder", "tell"]
+    await host.agents.get(Sized, "reminder").plan("reminder")
+    host.agents.get(Sized, "tell").options(delivery="exactly_once").tell.note("tell")
+    await host.topic("reserve-news").publish("s", 1)
+    await pause(1)
+    await set_free(cluster, FULL)
+    await pause(30)
+    assert sorted(STARTED) == names
+    await set_free(cluster, AMPLE)
+    await pause(10)
+    assert [await host.agents.get(Sized, name).read() for name in names] == names
+
+
+@on_three_hosts
+async def test_a_cache_miss_is_computed_and_not_stored(cluster, beside):
+    async def compute(value):
+        return await cache.get_or_compute("key", lambda: value)
+
+    cache, queue = cluster.hosts["a"].cache("c"), cluster.hosts["a"].queue("q", retry=1)
+    job = await queue.put(2)
+    await set_free(cluster, FULL)
+    assert await compute(1) == 1
+    beside(queue.work(compute))
+    assert await asyncio.wait_for(job, 3) == 2
+
+
+@on_three_hosts
+async def test_health_names_the_disks_while_a_burst_is_refused(cluster, beside):
+    async def problems():
+        return [problem.kind for problem in (await cluster.hosts["b"].health()).problems]
+
+    await set_free(cluster, 258 << 20)
+    assert "no_space" not in await problems()
+    puts = (cluster.hosts["a"].kv.put("key", bytes(100_000)) for _ in range(10))
+    assert StorageFull in map(type, await asyncio.gather(*puts, return_exceptions=True))
+    await pause(2)
+    assert "no_space" in await problems()
+    await set_free(cluster, 400 << 20)
+    await pause(10)
+    assert "no_space" not in await problems()
+
+
+@on_three_hosts
+async def test_an_empty_small_disk_is_not_low(cluster, beside):
+    for free_mib, is_low in ((159, False), (70, True)):
+        cluster.world.machines["a"].disk.model.space = free_mib << 20, 160 << 20
+        await pause(5)
+        problems = (await cluster.hosts["a"].health()).problems
+        assert any(problem.kind == "disk_low" for problem in problems) == is_low
+
+
+@on_three_hosts
+async def test_consumer_groups_and_retention_continue(cluster, beside):
+    async def consume():
+        async for message in topic.watch("*", group="g", after=0, retry=1):
+            sizes.append(len(message.value))
+
+    host, sizes = cluster.hosts["a"], []
+    topic = host.topic("t", ttl=15)
+    for _ in range(3):
+        await topic.publish("s", bytes(50_000), consistency="strong")
+    run = await host.runs.start(host.agents.get(Notes, "n").child())
+    await run
+    await set_free(cluster, FULL)
+    await host.runs.set_retention(60)
+    beside(consume())
+    await pause(150)
+    assert sizes == [50_000] * 3
+    assert (await topic.info())["messages"] == 0
+    with pytest.raises(quorate.NotFound):
+        await host.request("runs.get", id=run.id)

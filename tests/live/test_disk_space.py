@@ -177,7 +177,7 @@ def test_usage_names_the_owners_and_adds_up(monkeypatch):
 
 @pytest.mark.runner(run=run)
 async def test_compaction_on_demand_waits_for_the_lock_and_for_room(
-    host, http, base, /, monkeypatch
+    host, http, base, /, monkeypatch, tmp_path
 ):
     await waste(host)
     async with host.lock(compaction.LOCK):
@@ -188,6 +188,10 @@ async def test_compaction_on_demand_waits_for_the_lock_and_for_room(
         patch.setattr(rewrite, "free_bytes", lambda path: MIB)
         with pytest.raises(StorageFull, match="MiB more than are free"):
             await host.request("disk.compact")
+        with pytest.raises(StorageFull, match=r"needs \d+ MiB more than are free"):
+            await host.backup(tmp_path / "backup")
+        patch.setattr(rewrite, "free_bytes", lambda path: 55 * MIB)
+        await host.backup(tmp_path / "backup")
     await host.kv.put("still", "serving")
     assert "state" in await command(host, "compact")
     assert host.statistics()["disk"]["freed_bytes_total"] > 3 * MIB

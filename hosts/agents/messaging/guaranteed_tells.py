@@ -29,6 +29,7 @@ from quorate.core.errors import (
     QuorateError,
     RunStarted,
     Stopped,
+    StorageFull,
     UnknownClass,
 )
 from quorate.core.group.task_set import TaskSet
@@ -135,9 +136,21 @@ class RedeliveryLoop(NamedTuple):
                 if wait_s is None:
                     error_log.succeeded(what)
                     return error
+                if isinstance(error, StorageFull):
+                    await self._wait_for_space()
             await asyncio.sleep(wait_s)
         error_log.succeeded(what)
         return None
+
+    async def _wait_for_space(self) -> None:
+        """Wait until a put is accepted. It is in the branch that never runs, so nothing changes."""
+        probe = commands.txn([], [], [commands.put("probe", b"")])
+        with suppress(QuorateError):
+            while not self.stopped():
+                with suppress(StorageFull):
+                    await self.transport.propose(probe, MESSAGE_BYTES, self.timeout_s)
+                    return
+                await asyncio.sleep(UNDELIVERED_MAX_S)
 
     def _with_more_time(self, options: dict[str, Any], waited_s: float) -> dict[str, Any]:
         """If the deadline passed, the method may be slow and run on a host without keepalives."""

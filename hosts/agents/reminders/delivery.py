@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.background_calls import begin_background, end_background
 from quorate.core.clock import NO_TIMER
-from quorate.core.errors import QuorateError, TooManyCrashes
+from quorate.core.errors import QuorateError, StorageFull, TooManyCrashes
 from quorate.core.group.task_set import TaskSet
 from quorate.core.retry import Retry
 from quorate.core.retry_policy import after_failure
@@ -228,6 +228,9 @@ class Deliveries:
             return
         if self._restore_failures(delivery, record):
             return
+        if delivery.needs_space and self._group.space.is_full:
+            self._put_off(delivery)
+            return
         try:
             activation = self._this_host.bring_up(delivery.name)
         except QuorateError as error:
@@ -314,6 +317,7 @@ class Deliveries:
                 failure_counts.delete(self._group, self._count_key(delivery)), "failure count"
             )
         self._refresh(delivery)
+        delivery.needs_space = isinstance(error, StorageFull)
         turn, error_log = attempt.turn, self._context.error_log
         if error is None:
             error_log.succeeded(self._subject(delivery))

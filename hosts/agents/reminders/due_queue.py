@@ -37,6 +37,8 @@ class Delivery:
     """If set, the next turn makes it a dead letter with this reason, and runs no user code."""
     undelivered: int = 0
     """Consecutive infrastructure failures."""
+    needs_space: bool = False
+    """Its last attempt was refused because the disks were full."""
     running: bool = False
     suspect: bool = False
     """It was due when its agent was taken over, so it may have crashed the last host."""

@@ -220,7 +220,7 @@ class LiveExecutor:
         row = None
         try:
             row = job.make_row(value, None)
-            await self._journal.keep_step(job.name, row)
+            row = await work.keep(job, row)
         except asyncio.CancelledError:  # writing the same row twice is harmless
             assert row is not None
             self._hand_on(job, request, context, partial(work.keep, job, row))

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core import tracing
 from quorate.core.background_calls import begin_background, end_background
-from quorate.core.errors import Cancelled, Fenced, QuorateError, Timeout, Unavailable
+from quorate.core.errors import Cancelled, Fenced, QuorateError, StorageFull, Timeout, Unavailable
+from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure
 from quorate.core.tasks import resolve
@@ -185,7 +186,14 @@ class StepRunner:
 
     async def keep(self, job: RunningStep, row: StepRow) -> StepRow:
         """Commit the row of a job, and return it. Raises `Fenced`."""
-        await self._journal.keep_step(job.name, row)
+        # A cancelled run may use the reserve, but not for a result that no undo needs.
+        may_give_up = len(row.value) > SMALL_BYTES and job.call.undo is None
+        try:
+            await self._journal.keep_step(job.name, row, may_give_up=may_give_up)
+        except StorageFull as error:
+            self._on_failed(job, error)
+            row = row._replace(value=NOT_RECORDED, error=_failure_of(job, error))
+            await self._journal.keep_step(job.name, row)
         return row
 
     def do(self, job: RunningStep) -> Awaitable[StepRow | None]:
@@ -433,6 +441,11 @@ class StepRunner:
                 job.discard_row()
                 raise error
             if job.wanted or in_doubt:
+                await asyncio.sleep(AGAIN_S)
+            space = self._context.group.space
+            while isinstance(error, StorageFull) and space.is_full and job.wanted:
+                job.discard_row()  # a cancellation would wait behind it
+                self.release(job)
                 await asyncio.sleep(AGAIN_S)
         return None
 

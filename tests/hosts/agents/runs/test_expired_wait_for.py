@@ -63,8 +63,8 @@ async def test_neither_a_replay_nor_a_retry_starts_the_coroutine(stage, /, cance
 async def test_a_restart_after_either_timer_row_keeps_the_decision(stage, /, last_row, monkeypatch):
     keep_step = Journal.keep_step
 
-    async def keep_and_hang(journal, name, row):
-        await keep_step(journal, name, row)
+    async def keep_and_hang(journal, name, row, **options):
+        await keep_step(journal, name, row, **options)
         if name == last_row:
             await asyncio.Future()
 

@@ -81,11 +81,11 @@ class Shop(quorate.Agent):
 def test_unchanged_code_takes_the_new_branch_after_losing_its_answer(monkeypatch):
     keep_step, lost = Journal.keep_step, []
 
-    async def losing(journal, name, row):
+    async def losing(journal, name, row, **options):
         if name.startswith("~patch") and not lost:
             lost.append(name)
             await pause(60)
-        await keep_step(journal, name, row)
+        await keep_step(journal, name, row, **options)
 
     async def scenario(stage):
         await stage.host.runs.start(stage.host.agents.get(Shop, "shop").place(), request_id="r")
