@@ -5,6 +5,7 @@ Codes such as S1 are names for `--plant`.
 
 from __future__ import annotations
 
+import operator
 import shutil
 import time
 from collections.abc import Callable
@@ -360,9 +361,9 @@ MUTANTS = (
         with_driver(UncheckedSnapshots),
         world={"kinds": ("flip_a_bit", "isolate", "compact"), "all_kinds": True, "per_s": 3.0},
     ),
-    # A command is never empty, so these classify none and all as adding data.
-    _mutant("no-reserve", (reserve, "adds_data", lambda *_: False), world=FILLING),
-    _mutant("deletes-need-space", (reserve, "adds_data", lambda *_: True), world=FILLING),
+    # A command is never the group, so these classify none and all as adding data.
+    _mutant("no-reserve", (reserve, "adds_data", operator.is_), world=FILLING),
+    _mutant("deletes-need-space", (reserve, "adds_data", operator.is_not), world=FILLING),
     _mutant("S11", with_part(NoCheckQuorum), with_part(NoPreVote), with_driver(UnconfirmedReads)),
     _mutant(
         "S12",

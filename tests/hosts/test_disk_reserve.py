@@ -313,9 +313,8 @@ async def test_an_empty_small_disk_is_not_low(cluster, beside):
 
 @on_three_hosts
 async def test_consumer_groups_and_retention_continue(cluster, beside):
-    async def consume():
-        async for message in topic.watch("*", group="g", after=0, retry=1):
-            sizes.append(len(message.value))
+    async def consume(message):
+        sizes.append(len(message.value))
 
     host, sizes = cluster.hosts["a"], []
     topic = host.topic("t", ttl=15)
@@ -325,8 +324,8 @@ async def test_consumer_groups_and_retention_continue(cluster, beside):
     await run
     await set_free(cluster, FULL)
     await host.runs.set_retention(60)
-    beside(consume())
-    await pause(150)
+    beside(topic.watch("*", group="g", after=0, retry=1).work(consume))
+    await pause(100)
     assert sizes == [50_000] * 3
     assert (await topic.info())["messages"] == 0
     with pytest.raises(quorate.NotFound):

@@ -24,6 +24,7 @@ async def test_refused_work_is_not_repeated():
         return bytes(100_000)
 
     async with connected() as (host, client):
+        host.agents.register(Writer)
         queue = client.queue("q", retry=1)
         job, writer = await queue.put(1), await client.agents.start(Writer, "w")
         with pytest.MonkeyPatch.context() as patch:
