@@ -182,7 +182,7 @@ def _stranger(
     if operation is not None and operation.open:
         return None
     trace.refused(request, "a wrong token" if given else "no token")
-    text = "this host requires the header Authorization: Bearer with its token"
+    text = "this host requires the header Authorization: Bearer with one of its current tokens"
     return refuse(plain(401, "Unauthorized", text), {"WWW-Authenticate": "Bearer"})
 
 

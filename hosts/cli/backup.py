@@ -104,6 +104,8 @@ def restore(args: argparse.Namespace) -> int:
     else:
         echo("start each host with its folder (and the secret or certificates of your cluster):")
         echo("\n".join(f"  {command}" for command in commands))
+        if args.paused:
+            echo("the cluster starts no pending work until you run `quorate resume`")
     return 0
 
 
