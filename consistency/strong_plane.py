@@ -7,7 +7,7 @@ allow stale reads. Values are opaque bytes here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from quorate.core.errors import NotCommitted, Refused
@@ -69,10 +69,14 @@ class StrongPlane:
     """The strong records of all stores, as one host sees them.
 
     `new_stamp(floor)` reads the host's hybrid logical clock. Calls end within `timeout_s` seconds,
-    and raise `Unavailable` if the group cannot complete them.
+    and raise `Unavailable` if the group cannot complete them. `check(store, result)` raises
+    `NotFound` if a write was ordered after the deletion of its store.
     """
 
-    def __init__(self, group: Group, new_stamp: Callable[[int], int]) -> None:
+    def __init__(
+        self, group: Group, new_stamp: Callable[[int], int], check: Callable[[str, Any], None]
+    ) -> None:
+        self._check = check
         self._group = group
         self._new_stamp = new_stamp
         self._populated: set[str] = set()
@@ -292,7 +296,7 @@ class StrongPlane:
                 )
             record = await self.read(store, key, left)
 
-    def propose(
+    async def propose(
         self,
         store: str,
         key: str,
@@ -302,7 +306,7 @@ class StrongPlane:
         timeout_s: float,
         request_id: str = "",
         tries: int = -1,
-    ) -> Awaitable[Applied]:
+    ) -> Applied:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
         command = commands.put_stamped(
             key, value, self._new_stamp(floor), STORE_PREFIX + store, version=version
@@ -311,8 +315,13 @@ class StrongPlane:
         size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32
         if request_id:
             thing = thing_of(store, key, tries)
-            return self._group.once.propose(thing, command, size_bytes, timeout_s, request_id)
-        return self._group.propose(command, size_bytes, timeout_s)
+            applied = await self._group.once.propose(
+                thing, command, size_bytes, timeout_s, request_id
+            )
+        else:
+            applied = await self._group.propose(command, size_bytes, timeout_s)
+        self._check(store, applied[2])
+        return applied
 
     async def _pause(self, tries: int, left_s: float) -> None:
         """Back off with jitter before the next attempt."""

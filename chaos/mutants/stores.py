@@ -316,6 +316,7 @@ _mutant = partial(mutant, "stores")
 
 MUTANTS = (
     _mutant("store-deleted-only-on-leader", (Catalog, "refresh_deletions", only_if_leading)),
+    _mutant("write-to-deleted-store", (Catalog, "refuse_deleted", lambda *_: None)),
     _mutant(
         "no-read-your-writes",
         (StoreReplica, "covers", covers_anything),

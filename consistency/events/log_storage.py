@@ -91,6 +91,9 @@ class LogStorage(Protocol):
         """Report a problem to the operator."""
         ...
 
+    def refuse_deleted(self, result: Any) -> None:
+        """Raise `NotFound` if the command with this result came after the store's deletion."""
+
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
         """Call `listener(store, key)` on changes under `prefix`. Return how to unsubscribe."""
         ...

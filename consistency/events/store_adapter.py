@@ -39,6 +39,9 @@ class BaseLogStorage:
     def on_problem(self, text: str) -> None:
         self._plane.on_problem(text)
 
+    def refuse_deleted(self, result: Any) -> None:
+        self._plane.catalog.refuse_deleted(self.store, result)
+
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
         return self._plane.listen(self.store, prefix, listener)
 
@@ -64,11 +67,9 @@ class StoreLogStorage(BaseLogStorage):
         return self._plain
 
     async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+        if not self._core.is_deleted and (level != "local" or session is not None):
+            await self._store.get("\0cover", level=level, session=session, timeout=timeout)
         self._core.refuse_deleted()
-        if level == "local" and session is None:
-            return
-        probe = "\0cover"
-        await self._store.get(probe, level=level, session=session, timeout=timeout)
 
     def peek(self, key: str) -> Any:
         return decoded(self._core.view(key).value)

@@ -17,9 +17,10 @@ from typing import Any, cast
 
 from quorate.consistency.replica.conflict_feed import fingerprint
 from quorate.consistency.replica.definitions import RESOLVERS, STORE_NAME_BYTES_MAX, StoreDef
-from quorate.core.errors import ConfigError, Refused
+from quorate.core.errors import ConfigError, NotFound, Refused
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
+from quorate.core.machine.results import is_failed
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
@@ -40,6 +41,7 @@ class Catalog:
         self.successors: dict[str, str] = {}
         """The next storage name of each deleted store."""
         self._names: dict[str, str] = {}
+        self._deleted_at: dict[str, int] = {}
 
     def storage_name(self, name: str) -> str:
         """Return the name under which a store's data is kept now."""
@@ -51,6 +53,15 @@ class Catalog:
         """Return the name by which programs know a store."""
         return self._names.get(storage_name, storage_name)
 
+    def refuse_deleted(self, name: str, result: Any = None) -> None:
+        """Raise `NotFound` if a store was deleted, unless `result` is that of an earlier write."""
+        if name in self.successors and (
+            result is None or is_failed(result) or result[0] >= self._deleted_at[name]
+        ):
+            raise NotFound(
+                f"store {self.public_name(name)!r} was deleted: open its log or feed again"
+            )
+
     def refresh_deletions(self) -> list[str]:
         """Adopt the group's deletions, and return the storage names of the new ones."""
         deleted: list[str] = []
@@ -59,6 +70,7 @@ class Catalog:
             if name not in self.successors and isinstance(record, list):
                 public_name, successor = cast("list[str]", record)
                 self.successors[name], self._names[successor] = successor, public_name
+                self._deleted_at[name] = row.mod_revision
                 self.agreed.pop(name, None)
                 deleted.append(name)
         return deleted

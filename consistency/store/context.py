@@ -84,7 +84,8 @@ class StoreContext(ReplicaHooks):
         self.clock = group.clock
         loop = group.own_loop
         kv = KV(group, NAMESPACE)
-        self.strong = StrongPlane(group, self._new_stamp)
+        self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
+        self.strong = StrongPlane(group, self._new_stamp, self.catalog.refuse_deleted)
         self.hidden = ShadowedValues(self)
         self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
@@ -110,7 +111,6 @@ class StoreContext(ReplicaHooks):
             now=group.clock.monotonic,
             stable=self.stable,
         )
-        self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
         self.losses = LostKeys(group)
         self.placement: Placement | None = None
         self.epoch = 0

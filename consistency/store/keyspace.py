@@ -17,7 +17,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core.errors import NoQuorum, NotFound, Partitioned, StaleReplica, WrongType
+from quorate.core.errors import NoQuorum, Partitioned, StaleReplica, WrongType
 from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
@@ -78,9 +78,8 @@ class Keyspace:
         return self.name in self.plane.catalog.successors
 
     def refuse_deleted(self) -> None:
-        """Raise `NotFound` for a log or a feed whose positions belong to a deleted store."""
-        if self.is_deleted:
-            raise NotFound(f"store {self.name!r} was deleted: open its log or feed again")
+        """Raise `NotFound` if the store was deleted. `Store` then repeats its call."""
+        self.plane.catalog.refuse_deleted(self.name)
 
     def place(self) -> None:
         """Recompute `whole` after the ring has changed."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Generic, Unpack, overload
 
@@ -16,7 +16,7 @@ from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.crdt_factories import TypedKeys
-from quorate.consistency.store.keyspace import Among, Keyspace
+from quorate.consistency.store.keyspace import Among, Keyspace, UpdateRequest
 from quorate.consistency.store.levels import PlainLevel, StartFrom, UpdateLevel, starts_from_newest
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.options import (
@@ -35,7 +35,7 @@ from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
 from quorate.core.background_calls import background, resend, resends_refusals
-from quorate.core.errors import UsageError, WrongType
+from quorate.core.errors import NotFound, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
@@ -43,6 +43,7 @@ from quorate.core.typed import D, TypeForm, V, W
 from quorate.core.value_checks import check_text
 
 LOCALLY: ReadOptions = {"level": "local"}
+Write = Callable[[UpdateRequest], Awaitable[Receipt]]
 
 
 @dataclass(eq=False, repr=False)
@@ -137,9 +138,13 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._level
             if started := self._direct.put(key, data, level, options.get("timeout")):
-                return await started
-        wanted = self._wanted(key, await self._ready(options))
-        return await self._writes.put(key, data, wanted)
+                began = self._plane.clock.monotonic()
+                try:
+                    return await started
+                except NotFound:  # the store was deleted first
+                    until = began + self._plane.group.seconds(options.get("timeout"))
+                    options["timeout"] = self._plane.left(until)
+        return await self._write(key, options, lambda asked: self._writes.put(key, data, asked))
 
     @resends_refusals
     async def update(
@@ -176,9 +181,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
-        wanted = self._wanted(check_key(key), await self._ready(options))
-        wanted = wanted._replace(from_newest=starts_from_newest(start_from))
-        return await self._writes.update(key, fn, default, wanted)
+
+        def write(asked: UpdateRequest) -> Awaitable[Receipt]:
+            asked = asked._replace(from_newest=starts_from_newest(start_from))
+            return self._writes.update(key, fn, default, asked)
+
+        return await self._write(check_key(key), options, write)
 
     @resends_refusals
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
@@ -198,7 +206,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         options = await self._ready(options)
         state = self._core.crdt(key)
         if state is None:
-            return await self._writes.put(key, None, self._wanted(key, options))
+            return await self._write(key, options, lambda asked: self._writes.put(key, None, asked))
         return await self.operate(key, state.kind, "reset", [], **options)
 
     @resends_refusals
@@ -239,8 +247,11 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         if type(version) is not int or version < 0:
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         options: UpdateOptions = {"consistency": "strong", "timeout": timeout, "session": session}
-        wanted = self._wanted(check_key(key), await self._ready(options))
-        return await self._writes.cas(key, data, version, requested(wanted, request_id, retry))
+
+        def write(asked: UpdateRequest) -> Awaitable[Receipt]:
+            return self._writes.cas(key, data, version, requested(asked, request_id, retry))
+
+        return await self._write(check_key(key), options, write)
 
     async def promote(
         self,
@@ -274,8 +285,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         async def attempt(left_s: float) -> Receipt:
             how: UpdateOptions = {"consistency": "strong", "timeout": left_s, "session": session}
-            wanted = self._wanted(check_key(key), await self._ready(how))
-            return await self._writes.promote(key, wanted)
+            check_key(key)
+            return await self._write(key, how, lambda asked: self._writes.promote(key, asked))
 
         return await self._plane.group.once.again(
             attempt, timeout=timeout, request_id=request_id, retry=retry
@@ -309,8 +320,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             level = options.get("consistency") or self._crdt_level
             if started := self._direct.operate(key, kind, op, args, level, options.get("timeout")):
                 return await started
-        asked = wanted(self._core, self._defaults, key, await self._ready(options), crdt=True)
-        return await self._writes.operate(key, kind, op, args, asked)
+        return await self._write(
+            key, options, lambda asked: self._writes.operate(key, kind, op, args, asked), crdt=True
+        )
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -577,8 +589,17 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             await check_session(self._plane, session, until)
         return {**options, "timeout": self._plane.left(until)}
 
-    def _wanted(self, key: str, options: Any) -> Any:
-        return wanted(self._core, self._defaults, key, options, crdt=False)
+    async def _write(self, key: str, options: Any, write: Write, *, crdt: bool = False) -> Receipt:
+        """Make an update. If the store's deletion comes first, make it in the successor."""
+        while True:
+            options, core = await self._ready(options), self._core
+            asked = wanted(core, self._defaults, key, options, crdt=crdt)
+            try:
+                return await write(asked)
+            except NotFound:
+                if not core.is_deleted:
+                    raise
+            options = {**options, "timeout": self._plane.left(asked.until)}
 
     def _wanted_read(self, key: str, options: Any, *, crdt: bool = False) -> Any:
         return wanted_read(self._core, self._defaults, key, options, crdt=crdt)
@@ -589,8 +610,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         check_key(key)
         asked = self._wanted_read(key, options, crdt=crdt)
         await self._ready(options)
-        reads = self._reads if among is None else self._reads.asked_for(among)
-        return await reads.read(key, asked.level, asked.session, asked.on_partition, asked.until)
+        core, reads = self._core, self._reads if among is None else self._reads.asked_for(among)
+        seen = await reads.read(key, asked.level, asked.session, asked.on_partition, asked.until)
+        if not core.is_deleted:
+            return seen
+        options = {**options, "timeout": self._plane.left(asked.until)}
+        return await self._read(key, options, crdt=crdt, among=among)
 
     def __repr__(self) -> str:
         return f"<Store {self.name!r} at {self._plane.host_id!r}>"

@@ -33,7 +33,14 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store, StoreComponents
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.consistency.store.writes import Writes
-from quorate.core.errors import ConfigError, NotCommitted, QuorateError, Unavailable, UsageError
+from quorate.core.errors import (
+    ConfigError,
+    NotCommitted,
+    NotFound,
+    QuorateError,
+    Unavailable,
+    UsageError,
+)
 
 REPLICAS_MAX_HOSTS = 64
 SIBLINGS_LIMIT_VALUES = 4096
@@ -236,8 +243,8 @@ class HostStores:
 
     # --- notifications ----------------------------------------------------------------------------
 
-    def refresh_definitions(self) -> None:
-        """Pick up store definitions after the group's state has changed."""
+    def refresh_deletions(self) -> None:
+        """Retire the stores that the group has deleted."""
         if deleted := self.plane.catalog.refresh_deletions():
             for name in deleted:
                 self._refused.pop(name, None)
@@ -246,6 +253,10 @@ class HostStores:
                     log.warning(DELETED, self.plane.host_id, self.plane.catalog.public_name(name))
                 self.plane.on_deleted(name)
             self.plane.spawn(purge_deleted(self.plane), "purge deleted stores")
+
+    def refresh_definitions(self) -> None:
+        """Pick up store definitions after the group's state has changed."""
+        self.refresh_deletions()
         for definition in self.plane.catalog.refresh(self._merge_of):
             if definition.name in self._parts:
                 self._made(definition)
@@ -345,7 +356,10 @@ class HostStores:
         call, options, flat, strong, stamp, wait_ms = args
         until = self._until(wait_ms)
         wanted = wanted_of(options, past_of(flat, strong, stamp), until)
-        receipt = await parts.writes.for_another(key, call, wanted)
+        try:
+            receipt = await parts.writes.for_another(key, call, wanted)
+        except NotFound as error:  # the requester may not know of the deletion yet
+            raise NotCommitted(f"{parts.core.what(key)}: the store was just deleted") from error
         return [*receipt.version, list(receipt.replicas), receipt.durable, receipt.epoch]
 
     def statistics(self) -> dict[str, object]:

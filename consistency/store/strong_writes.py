@@ -101,6 +101,7 @@ class StrongWrites:
         while True:
             core.refuse_crdt(key, "promote")
             record = await plane.strong.read(core.name, key, plane.left(wanted.until))
+            core.refuse_deleted()
             view = core.view(key)
             self._refuse_siblings(key, view, "promoted")
             if view.version is None or view.version.actor == GROUP:

@@ -446,6 +446,7 @@ class Writes:
         if done is None:
             if wanted.wait_for > 1:
                 await self._admit_replication(key, wanted)
+            self._core.refuse_deleted()
             if request_id:
                 self._requests.admit(self._core, key, request_id)
             update = make(deps or None, past.stamp)

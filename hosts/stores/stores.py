@@ -286,9 +286,13 @@ class Stores(StoreNotifier):
             self._open.plane.on_strong_applied()
             machine = self._host.folder.state.machine
             if events := machine.entry_events:
-                self._catalog_changed |= NAMESPACE in events[2::EVENT_FIELDS]
+                keys = events[3::EVENT_FIELDS] if NAMESPACE in events[2::EVENT_FIELDS] else ()
+                changed = keys and any(key.startswith(KEY_PREFIX) for key in keys)
             else:  # perhaps a snapshot
-                self._catalog_changed |= machine.revision != self._applied_revision
+                changed = machine.revision != self._applied_revision
+            if changed and not self._stopped:
+                self._catalog_changed = True
+                self._open.request_handler.refresh_deletions()  # before any waiting call resumes
             self._applied_revision = machine.revision
             if self._check_timer is NO_TIMER and not self._stopped:
                 self._check_timer = self._host.loop.call_later(CHECK_S, self._check_now)

@@ -13,13 +13,14 @@ SCRATCH = "scratch"
 
 
 class StoreDeletions:
-    """Checks that a host which knows of a deletion lists no key that was written before it."""
+    """Checks that a deletion removes every earlier key, and no later strong write."""
 
     def __init__(self, world: World, seed: int) -> None:
         self._world, self._rng = world, random.Random(f"store deletion {seed}")
         self.is_active = self._rng.random() < 0.3
         self._written: set[str] = set()
         self._deleted: set[str] = set()
+        self._deletions_begun = self._deletions_ended = 0
 
     def tick(self) -> None:
         """Start a call on every host, and repeat that while active."""
@@ -32,13 +33,19 @@ class StoreDeletions:
     async def _call(self, host: Host) -> None:
         written, deleted, key = set(self._written), set(self._deleted), str(self._rng.random())
         with suppress(QuorateError):
-            if self._rng.random() < 0.15 and await host.delete_store(SCRATCH):
-                self._deleted |= written
-                self._world.reached("store deleted")
+            if self._rng.random() < 0.15:
+                await host.runtime.group.read_point("linearizable", None)  # so that few fail
+                self._deletions_begun += 1
+                if await host.delete_store(SCRATCH):
+                    self._deleted |= written
+                    self._world.reached("store deleted")
+                self._deletions_ended += 1  # one that failed may still take effect
+            ended, is_strong = self._deletions_ended, key < "0.5"
             store = host.store(SCRATCH, replicas=self._rng.choice((None, None, 3, 5)))
-            await store.put(key, 1, consistency="strong" if key < "0.3" else "eventual")
+            await store.put(key, 1, consistency="strong" if is_strong else "eventual")
             self._written.add(key)
-            await host.runtime.group.read_point("linearizable", None)
-            host.runtime.stores.refresh()
+            value = await store.get(key, level="linearizable")
+            if is_strong and value is None and ended == self._deletions_begun:
+                self._world.find(f"{host.id} lost a strong write that followed a store's deletion")
             if returned := deleted.intersection(await store.keys()):
                 self._world.find(f"{host.id} lists keys of a deleted store: {sorted(returned)}")

@@ -93,3 +93,69 @@ def test_deletion_waits_for_an_upgrade_and_spares_internal_stores():
                 await cluster.hosts["a"].delete_store("quorate.agents")
 
     run_scenario(scenario())
+
+
+async def with_majority(call):
+    while True:
+        try:
+            return await call()
+        except (quorate.NoQuorum, quorate.NoLeader):
+            await asyncio.sleep(0.001)
+
+
+def test_calls_on_a_host_that_missed_the_deletion_reach_the_successor():
+    async def scenario():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            leader, network = await cluster.leader(), cluster.world.network
+            away = next(host for host in cluster.hosts.values() if host is not leader)
+            store = away.store("s", consistency="strong")
+            await store.put("old", 0)
+            await leader.delete_store("s")  # so that the storage name is not the public one
+            await store.put("cas", 0)
+            log = store.events("log")
+            for link in network.of(away.id):
+                network.block(link, 0)
+            await asyncio.sleep(8)
+            await leader.delete_store("s")
+            await leader.store("s").put("new", 1, consistency="strong")
+            await leader.store("s").put("gone", 1, consistency="strong")
+            network.heal()
+            calls = [
+                lambda: store.get("new"),
+                lambda: log.append(1),
+                lambda: store.put("put", 1),
+                lambda: store.put("retry", 1, retry=2),
+                lambda: store.cas("cas", 1, version=0),
+                lambda: store.update("update", lambda _: 1, request_id="u"),
+                lambda: store.delete("gone"),
+            ]
+            value, error, *receipts = await asyncio.gather(
+                *map(with_majority, calls), return_exceptions=True
+            )
+            assert value == 1
+            assert isinstance(error, quorate.NotFound)
+            assert "store 's' was deleted" in str(error)
+            assert {receipt.achieved for receipt in receipts} == {"strong"}
+            assert await leader.store("s").keys() == ["cas", "new", "put", "retry", "update"]
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("level", ["eventual", "strong"])
+def test_a_ready_host_writes_to_the_successor(level):
+    async def scenario():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            a = cluster.hosts["a"]
+            await a.store("s").put("old", 0, consistency="strong")
+            await asyncio.sleep(8)
+            await cluster.stop_host("c")
+            await asyncio.sleep(3)
+            await a.delete_store("s")
+            await asyncio.sleep(5)
+            c = await cluster.restart("c")
+            await c.ready()
+            await c.store("s").put("new", 1, consistency=level)
+            await asyncio.sleep(5)
+            assert await a.store("s").keys() == ["new"]
+
+    run_scenario(scenario())

@@ -18,6 +18,7 @@ MUTANTS = virtual_mutants("stores")
 SEEDS = 1000 if os.environ.get("QUORATE_SOAK") else 10
 KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "store-deleted-only-on-leader": (0, ("keys of a deleted store",)),
+    "write-to-deleted-store": (0, ("lost a strong write",)),
     "no-read-your-writes": (9, ("sessions:",)),
     "token-ignored-on-forward": (2, ("sessions:",)),
     "fresh-by-heartbeat": (1, ("bounded: too-old",)),

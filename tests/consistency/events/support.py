@@ -98,6 +98,9 @@ class Port:
     def on_problem(self, text: str) -> None:
         self.problems.append(text)
 
+    def refuse_deleted(self, result: object) -> None:
+        return None
+
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
         self._listeners.append((prefix, listener))
         return lambda: self._listeners.remove((prefix, listener))

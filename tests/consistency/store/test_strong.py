@@ -55,7 +55,7 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreClus
         async def propose(self, *args: Any) -> Any:
             return 1, 1, failed("compare_failed", [7, 7])
 
-    busy = Busy(harness.hosts[0].group, lambda floor: floor + 1)
+    busy = Busy(harness.hosts[0].group, lambda floor: floor + 1, lambda *_: None)
 
     def note(value: bytes | None) -> bytes:
         seen.append(value)
