@@ -308,6 +308,10 @@ SHORT_LOGS = partial(ReplicaConfig, flush_s=0.5, retained_records_max=4)
 """Forces a returning host to compare whole states."""
 
 
+def accept_deleted(*_: object) -> None:
+    return None
+
+
 def only_if_leading(catalog: Any, refresh: Any = Catalog.refresh_deletions) -> list[str]:
     return refresh(catalog) if catalog._group.leads else []
 
@@ -316,7 +320,7 @@ _mutant = partial(mutant, "stores")
 
 MUTANTS = (
     _mutant("store-deleted-only-on-leader", (Catalog, "refresh_deletions", only_if_leading)),
-    _mutant("write-to-deleted-store", (Catalog, "refuse_deleted", lambda *_: None)),
+    _mutant("write-to-deleted-store", (Catalog, "refuse_deleted", accept_deleted)),
     _mutant(
         "no-read-your-writes",
         (StoreReplica, "covers", covers_anything),

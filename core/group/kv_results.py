@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from quorate.core import codec
-from quorate.core.errors import LimitExceeded, Unavailable
+from quorate.core.errors import QuorateError, Unavailable
 from quorate.core.group import txn as dsl
 from quorate.core.group.large_values import LargeValueTransfer, unreadable
 from quorate.core.machine import results
@@ -133,9 +133,9 @@ def txn_result(
         if isinstance(part, dsl.Get | dsl.GetPrefix):
             try:
                 results.raise_for(row, f"transaction: get {part.key!r}")
-            except LimitExceeded as error:
+            except QuorateError as error:
                 if not all(isinstance(one, dsl.Get | dsl.GetPrefix) for one in parts):
-                    error.outcome = "applied"  # the writes happened; only the result was too large
+                    error.outcome = "applied"  # the writes happened; only the result is missing
                 raise
         if isinstance(part, dsl.GetPrefix):
             after = row[-1][0] if len(row) == part.limit else None

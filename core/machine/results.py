@@ -111,7 +111,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     "reminders_full": (LimitExceeded, "the agent already has the maximum number of reminders"),
     "result_omitted": (
         UsageError,
-        "this request ID was handled before a restore, and backups omit its result: read the data",
+        "this request ID was handled before a restore, and its result held data that was deleted",
     ),
     "request_reused": (
         UsageError,

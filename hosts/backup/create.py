@@ -292,10 +292,15 @@ class BackupJob:
                 "size_bytes": self.size_bytes,
             },
         ]
+        quoted = await self._copy.read(erasure.quoted_keys)
         for table in TABLES:
-            async for rows in self._table(self._copy, table):
-                counts["records"] += len(rows)
-                yield ["table", table, rows]
+            start: bytes | None = b""
+            while start is not None:
+                read = partial(erasure.table_piece, table, start, quoted)
+                rows, start = await self._copy.read(read)
+                if rows:
+                    counts["records"] += len(rows)
+                    yield ["table", table, rows]
         stores = {name for about in self._about.values() for name in about[0]}
         for store in sorted(stores.difference(self._deleted_stores)):
             replicas = self._replica_counts.get(store, REPLICAS_HOSTS)
@@ -312,13 +317,6 @@ class BackupJob:
                 counts["conflicts"] += len(rows)
                 yield ["conflicts", store, rows]
         yield ["end", {**counts, "applied": self._applied(), "actors": self._actors()}]
-
-    async def _table(self, copy: Copy, table: str) -> AsyncIterator[list[Any]]:
-        start: bytes | None = b""
-        while start is not None:
-            rows, start = await copy.read(partial(erasure.table_piece, table, start))
-            if rows:
-                yield rows
 
     async def _states(self, store: str, replicas: int) -> AsyncIterator[list[Any]]:
         """Yield a store's states in partition order, with small partitions combined."""

@@ -5,54 +5,115 @@ A backup has rows and no database pages, so only rows that outlive a value can s
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, cast
 
 from quorate.consistency.replica.import_export import carried_state
 from quorate.consistency.replica.states import RegisterState
 from quorate.core import codec
-from quorate.core.machine.kv import HEADER_BYTES, stored_key
+from quorate.core.machine.agents import agent_rows
+from quorate.core.machine.kv import HEADER, HEADER_BYTES, stored_key
 from quorate.core.machine.large_values import if_held
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.request_ids import SCOPE_KEY_BYTES
 from quorate.core.machine.results import failed
-from quorate.core.machine.store import EVENTS, KV, LARGE, META, REQUESTS, SESSIONS, TOMBSTONES
+from quorate.core.machine.store import (
+    AGENTS,
+    EVENTS,
+    KV,
+    LARGE,
+    META,
+    NAMES,
+    REQUESTS,
+    SESSIONS,
+    TOMBSTONES,
+)
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import STORE_PREFIX
 from quorate.core.storage.chunked_scan import piece
 from quorate.core.storage.engine import Engine, Record
 
+OMITTED = failed("result_omitted")
+QuotedKeys = dict[int, list[tuple[int, int]]]
+"""The mod revisions and value hashes of existing keys, by create revision: results name no keys."""
 
-def table_piece(table: str, start: bytes, engine: Engine) -> tuple[list[Record], bytes | None]:
+
+def quoted_keys(engine: Engine) -> QuotedKeys:
+    """Find the existing keys that stored results may quote."""
+    requests = (row for key, row in _rows(engine, REQUESTS) if len(key) != 4 + SCOPE_KEY_BYTES)
+    quoted: QuotedKeys = {at: [] for row in requests for _, at, _ in _quotes(codec.loads(row))}
+    for _, row in _rows(engine, KV) if quoted else ():
+        created, modified, _, _ = HEADER.unpack_from(row)
+        if created in quoted:
+            quoted[created].append((modified, hash(row[HEADER_BYTES:])))
+    return quoted
+
+
+def _rows(engine: Engine, table: str) -> Iterator[Record]:
+    start: bytes | None = b""
+    while start is not None:
+        rows, start = piece(engine, table, start)
+        yield from rows
+
+
+def table_piece(
+    table: str, start: bytes, quoted: QuotedKeys, engine: Engine
+) -> tuple[list[Record], bytes | None]:
     """Return what a backup keeps of a table's chunk, and the next chunk's start or None."""
     if table in (EVENTS, SESSIONS):  # no session continues in a restored cluster
         return [], None
     rows, following = piece(engine, table, start)
     if table == META:
-        rows = [(key, _meta(engine, row) if key == META_KEY else row) for key, row in rows]
+        rows = [(key, _meta(engine, quoted, row) if key == META_KEY else row) for key, row in rows]
     elif table == REQUESTS:
-        rows = [(key, _request(key, row)) for key, row in rows]
+        rows = [(key, _request(engine, quoted, key, row)) for key, row in rows]
     elif table == LARGE:
         rows = [(key, held) for key, row in rows if (held := if_held(engine.get, key, row))]
     return rows, following
 
 
-def _meta(engine: Engine, row: bytes) -> bytes:
+def _meta(engine: Engine, quoted: QuotedKeys, row: bytes) -> bytes:
     """Describe an empty history, and the sizes of the rewritten requests."""
     meta = {name: value for name, value in codec.loads(row).items() if "events_" not in name}
-    start: bytes | None = b""
-    while start is not None:
-        requests, start = piece(engine, REQUESTS, start)
-        for key, request in requests:
-            age = min(meta["requests"][0] - int.from_bytes(key[:4]), 2)
-            meta["requests"][1 + age] += len(_request(key, request)) - len(request)
+    for key, request in _rows(engine, REQUESTS):
+        age = min(meta["requests"][0] - int.from_bytes(key[:4]), 2)
+        meta["requests"][1 + age] += len(_request(engine, quoted, key, request)) - len(request)
     return codec.dumps({**meta, "events_oldest": meta["revision"] + 1})
 
 
-def _request(key: bytes, row: bytes) -> bytes:
-    """Replace a result that quotes a value. The ID stays, so the request is not applied again."""
+def _request(engine: Engine, quoted: QuotedKeys, key: bytes, row: bytes) -> bytes:
+    """Omit what a result quotes of deleted data. The ID stays, so it is not applied again."""
     if len(key) == 4 + SCOPE_KEY_BYTES or not _has_value((request := codec.loads(row))[3]):
         return row
-    return codec.dumps([*request[:3], failed("result_omitted")])
+    match request[3]:
+        case [_, bool(), parts]:  # a transaction keeps its outcome and its other parts
+            parts[:] = [OMITTED if _quotes_deleted(part, quoted) else part for part in parts]
+        case [*_, [str(name), _, life, str(), *_]] if agent := engine.get(AGENTS, name.encode()):
+            request[3] = request[3] if agent_rows.decode(name, agent).life == life else OMITTED
+        case [*_, [str(name), epoch, _, bytes(), *_]] if held := engine.get(NAMES, name.encode()):
+            request[3] = request[3] if codec.loads(held)[0] == epoch else OMITTED
+        case _:
+            request[3] = OMITTED
+    return codec.dumps(request)
+
+
+def _quotes_deleted(result: Any, quoted: QuotedKeys) -> bool:
+    return not all(
+        any(revision > modified or digest == hash(value) for revision, digest in quoted[created])
+        for value, created, modified in _quotes(result)
+    )
+
+
+def _quotes(result: Any) -> Iterator[tuple[bytes, int, int]]:
+    """Yield each value that a transaction has read, with its create and mod revisions."""
+    match result:
+        case [*_, bytes(value), int(created), int(modified), int(), int()] if _has_value(value):
+            yield value, created, modified
+        case [*parts]:
+            for part in parts:
+                yield from _quotes(part)
+        case _:
+            return
 
 
 def _has_value(result: object) -> bool:

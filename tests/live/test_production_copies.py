@@ -7,6 +7,7 @@ import socket
 import pytest
 
 import quorate
+from quorate.core.group import txn
 from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
 from quorate.core.machine.store import REQUESTS
 from tests.scenarios import run_real
@@ -86,11 +87,53 @@ def test_a_backup_has_no_deleted_values(tmp_path):
             await host.ready(30)
             assert await host.store("dropped").keys() == ["new"]
             assert await host.kv.increment("count", request_id="i") == count
-            with pytest.raises(quorate.UsageError, match="before a restore"):
-                await host.kv.update("key", lambda _: "again", request_id="u")
+            await host.kv.update("key", lambda _: "again", request_id="u")
+            assert await host.kv.get("key") is None
             rows = host.runtime.folder.state.store.scan(REQUESTS)
             size_bytes = sum(len(key + row) + REQUEST_OVERHEAD_BYTES for key, row in rows)
             assert host.machine.requests_size_bytes == size_bytes
+
+    run_real(scenario())
+
+
+def test_a_restore_keeps_results_unless_their_data_was_deleted(tmp_path):
+    def swap(host, key):
+        return host.kv.txn(txn.Then(txn.get(key), txn.put("swapped", "new")), request_id=key)
+
+    async def requests(host):
+        return [
+            await host.kv.update("balance", lambda _: {"n": 1}, request_id="u"),
+            await swap(host, "swapped"),
+            await swap(host, "kept"),
+            await host.kv.txn(txn.Then(txn.get_prefix("kep")), request_id="p"),
+            (await host.registry.register("name", "value", request_id="n")).epoch,
+            (await host.agents.start(Shop, name="shop", request_id="s")).name,
+        ]
+
+    async def scenario():
+        async with quorate.Host.open(tmp_path / "old", timeout_s=30) as host:
+            await host.kv.txn(txn.Then(txn.put("kept", "value"), txn.put("gone", "secret-key")))
+            await host.kv.put("swapped", "old")
+            results = await requests(host)
+            await swap(host, "gone")
+            await host.kv.delete("gone")
+            await host.registry.register("gone", "secret-name", request_id="g")
+            await host.registry.unregister("gone")
+            for key in ("gone", "balance"):
+                await host.kv.put(key, "later")
+            await host.store("s").put("k", "value", consistency="strong")
+            await host.store("s").delete("k")
+            assert await host.store("s").get("k", level="linearizable") == "value"
+            await host.backup(tmp_path / "backup")
+        assert b"secret-" not in (tmp_path / "backup").read_bytes()
+        async with restore(tmp_path)() as host:
+            await host.ready(30)
+            assert await requests(host) == results
+            assert await host.kv.get("balance") == "later"
+            assert await host.store("s").get("k", level="linearizable") == "value"
+            with pytest.raises(quorate.UsageError, match="before a restore") as raised:
+                await swap(host, "gone")
+            assert raised.value.outcome == "applied"
 
     run_real(scenario())
 
