@@ -7,7 +7,7 @@ allow stale reads. Values are opaque bytes here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from quorate.core.errors import NotCommitted, Refused
@@ -69,10 +69,14 @@ class StrongPlane:
     """The strong records of all stores, as one host sees them.
 
     `new_stamp(floor)` reads the host's hybrid logical clock. Calls end within `timeout_s` seconds,
-    and raise `Unavailable` if the group cannot complete them.
+    and raise `Unavailable` if the group cannot complete them. `check(store, result)` raises
+    `NotFound` if a write was ordered after the deletion of its store.
     """
 
-    def __init__(self, group: Group, new_stamp: Callable[[int], int]) -> None:
+    def __init__(
+        self, group: Group, new_stamp: Callable[[int], int], check: Callable[[str, Any], None]
+    ) -> None:
+        self._check = check
         self._group = group
         self._new_stamp = new_stamp
         self._populated: set[str] = set()
@@ -209,39 +213,17 @@ class StrongPlane:
             raise_refusal(store, key, answer)
         return StrongWrite(term, index, answer[1], answer[2])
 
-    async def cas(
-        self,
-        store: str,
-        key: str,
-        value: bytes | None,
-        *,
-        version: int,
-        floor: int,
-        timeout_s: float,
-        request_id: str = "",
-    ) -> StrongWrite:
-        """Write the value if the key has `version`, and raise `Refused` otherwise.
+    async def expected_version(self, store: str, key: str, version: int, timeout_s: float) -> int:
+        """Return what `put` must expect for a compare-and-set on `version`.
 
         Version 0 also matches a deleted key, which has a version but no value.
         """
-        may_be_collected = self._group.machine.command_version >= commands.TOMBSTONES_VERSION
-        if version == NEVER_WRITTEN and may_be_collected:
-            version = ops.NO_VALUE
-        elif version == NEVER_WRITTEN:
-            until = self._group.clock.monotonic() + timeout_s
-            present = await self.read(store, key, timeout_s)
-            timeout_s = max(0.0, until - self._group.clock.monotonic())
-            if present.value is None:
-                version = present.version
-        return await self.put(
-            store,
-            key,
-            value,
-            floor=floor,
-            version=version,
-            timeout_s=timeout_s,
-            request_id=request_id,
-        )
+        if version != NEVER_WRITTEN:
+            return version
+        if self._group.machine.command_version >= commands.TOMBSTONES_VERSION:
+            return ops.NO_VALUE
+        present = await self.read(store, key, timeout_s)
+        return present.version if present.value is None else version
 
     async def update(
         self,
@@ -292,7 +274,7 @@ class StrongPlane:
                 )
             record = await self.read(store, key, left)
 
-    def propose(
+    async def propose(
         self,
         store: str,
         key: str,
@@ -302,7 +284,7 @@ class StrongPlane:
         timeout_s: float,
         request_id: str = "",
         tries: int = -1,
-    ) -> Awaitable[Applied]:
+    ) -> Applied:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
         command = commands.put_stamped(
             key, value, self._new_stamp(floor), STORE_PREFIX + store, version=version
@@ -311,8 +293,13 @@ class StrongPlane:
         size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32
         if request_id:
             thing = thing_of(store, key, tries)
-            return self._group.once.propose(thing, command, size_bytes, timeout_s, request_id)
-        return self._group.propose(command, size_bytes, timeout_s)
+            applied = await self._group.once.propose(
+                thing, command, size_bytes, timeout_s, request_id
+            )
+        else:
+            applied = await self._group.propose(command, size_bytes, timeout_s)
+        self._check(store, applied[2])
+        return applied
 
     async def _pause(self, tries: int, left_s: float) -> None:
         """Back off with jitter before the next attempt."""

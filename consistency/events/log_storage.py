@@ -58,9 +58,7 @@ class LogStorage(Protocol):
         """Read the value, from an owner if necessary."""
         ...
 
-    def put_now(
-        self, key: str, value: Any, session: Any, timeout: float | None
-    ) -> Awaitable[EventReceipt]:
+    def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         """Write a value to memory immediately, and return an awaitable for its durability.
 
         If this call itself raises, nothing was written.
@@ -90,6 +88,9 @@ class LogStorage(Protocol):
     def on_problem(self, text: str) -> None:
         """Report a problem to the operator."""
         ...
+
+    def refuse_deleted(self, result: Any) -> None:
+        """Raise `NotFound` if the command with this result came after the store's deletion."""
 
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
         """Call `listener(store, key)` on changes under `prefix`. Return how to unsubscribe."""
