@@ -48,6 +48,7 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
     each_s = systems * plan.repetitions
     sums = {
         "headline": 4 * START_S + plan.repetitions * HEADLINE_WINDOWS * window_s,
+        "realistic": 10 * (START_S + 2 * plan.sustained_s + plan.pairs * plan.seconds),
         "waiting": 2 * (START_S + 7 * min(1.0, plan.seconds)) + max(plan.simulated_hosts) / 2,
         "scaling": sum(plan.simulated_hosts) * SIMULATED_S_PER_HOST,
         "writes": each_s * (START_S + LOADS * window_s),

@@ -21,7 +21,7 @@ from quorate.bench.systems import LANGGRAPH
 
 COMMAND = "python -m quorate.bench.measure"
 SYSTEMS = [
-    *("quorate", "etcd", "redis", "redis-waitaof", "celery", "celery-quorate"),
+    *("quorate", "etcd", "redis", "redis-waitaof", "celery", "celery-quorate", "dbos-postgres"),
     *(kind.name for kind in LANGGRAPH),
 ]
 TRADEOFFS = tradeoffs.Settings(repetitions=2)

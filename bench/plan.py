@@ -21,6 +21,8 @@ class Plan:
     repetitions: int
     seconds: float
     """The measured window of one load."""
+    sustained_s: float
+    """The window of a load that must include the work that a host defers."""
     warmup_s: float
     in_flight: tuple[int, ...]
     kills: int
@@ -94,7 +96,7 @@ class Plan:
         plan = self
         if seconds is not None:
             plan = replace(plan, mode="custom", seconds=seconds, idle_s=min(plan.idle_s, seconds))
-            plan = replace(plan, warmup_s=min(plan.warmup_s, seconds))
+            plan = replace(plan, warmup_s=min(plan.warmup_s, seconds), sustained_s=seconds)
             plan = replace(plan, brief_s=min(plan.brief_s, seconds))
             plan = replace(plan, counted_ops=min(plan.counted_ops, round(10_000 * seconds)))
             sizes = tuple(n for n in plan.growth_sizes if n <= max(1_000, 500_000 * seconds))
@@ -109,6 +111,7 @@ FULL = Plan(
     mode="full",
     repetitions=3,
     seconds=2.0,
+    sustained_s=30.0,
     warmup_s=1.0,
     in_flight=(1, 64, 1024),
     kills=30,
@@ -160,6 +163,7 @@ QUICK = Plan(
     mode="quick",
     repetitions=1,
     seconds=0.4,
+    sustained_s=0.2,
     warmup_s=0.2,
     in_flight=(1, 1024),
     kills=3,

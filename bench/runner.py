@@ -122,6 +122,9 @@ def _possible(
     questions: list[str], result: dict[str, Any], echo: Callable[[str], None]
 ) -> list[str]:
     """Return the benchmarks that can run here, and record in the result why another cannot."""
+    if "realistic" in questions and not shutil.which("cc"):
+        result["results"]["realistic"] = {"missing": "its slow disk needs a C compiler, `cc`"}
+        questions = [question for question in questions if question != "realistic"]
     proxied = [question for question in questions if question in ("delays", "overload")]
     try:
         if proxied:

@@ -26,6 +26,7 @@ from quorate.bench.cases import (
     open_loop_latency,
     overload,
     partition,
+    realistic,
     repair,
     replication_lag,
     restart,
@@ -75,6 +76,7 @@ QUESTIONS: dict[str, Ask] = {
     "agents_moves": agents_moves.ask,
     "agents_failover": agents_failover.ask,
     "langgraph": langgraph.ask,
+    "realistic": realistic.ask,
 }
 """Maps a benchmark's name to the function that runs it."""
 
@@ -86,7 +88,7 @@ TOGETHER: dict[str, tuple[str, ...]] = {
 
 def about_agents(question: str) -> bool:
     """Return whether the benchmark runs on agent systems rather than key-value systems."""
-    return question in (*TOGETHER["agents"], "langgraph")
+    return question in (*TOGETHER["agents"], "langgraph", "realistic")
 
 
 def measures(question: str, kind: type[System]) -> bool:
@@ -104,4 +106,6 @@ def measures(question: str, kind: type[System]) -> bool:
 
 def op_of(question: str) -> str:
     """Return the operation that an agent system must support to run the benchmark."""
-    return {"agents_runs": "steps", "langgraph": "graph"}.get(question, "ask")
+    return {"agents_runs": "steps", "langgraph": "graph", "realistic": "orders"}.get(
+        question, "ask"
+    )

@@ -7,6 +7,9 @@ hosts.
 
 from __future__ import annotations
 
+from functools import partial
+from typing import Any
+
 from quorate.bench.cases.agents_calls import recorder
 from quorate.bench.cases.agents_state import Case
 from quorate.bench.cases.context import Context
@@ -35,23 +38,19 @@ async def ask(context: Context) -> None:
                 if isinstance(system, AgentGroup):
                     await system.make("stepper", CALLERS[MANY] // len(system.hosts))
                 for case in (case for case in CASES if case.op in kind.ops):
-                    await _load(system, case, plan.warmup_s)
+                    run = partial(spread_load, system, "step_load", case.callers, op=case.op)
+                    await run(seconds=plan.warmup_s)
                     before = await system.cpu()
-                    load = await _load(system, case, plan.seconds)
+                    load = await run(seconds=plan.seconds)
                     used_s = await system.cpu() - before
                     record(kind.name, case.name, load, used_s * 1e6 / load.ops)
 
 
-async def _load(system: AgentSystem, case: Case, seconds: float) -> Load:
-    hosts = system.hosts[: case.callers]
-    if case.callers == 1 and isinstance(system, AgentGroup):
+async def spread_load(system: AgentSystem, command: str, callers: int, **fields: Any) -> Load:
+    """Run a load with one caller on the leader, or with many callers on all hosts."""
+    hosts = system.hosts[:callers]
+    if callers == 1 and isinstance(system, AgentGroup):
         hosts = (await system.leader(),)
-    answers = await system.all(
-        "step_load",
-        hosts,
-        op=case.op,
-        callers=case.callers // len(hosts),
-        seconds=seconds,
-        timeout_s=seconds + system.command_timeout_s,
-    )
+    fields["timeout_s"] = fields["seconds"] + system.command_timeout_s
+    answers = await system.all(command, hosts, callers=callers // len(hosts), **fields)
     return together([Load.from_json(answer) for answer in answers])

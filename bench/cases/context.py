@@ -58,7 +58,7 @@ class Context:
 
     @property
     def figures(self) -> dict[str, Figure]:
-        """The paired ratios and the counts so far, by their keys in `report.targets`."""
+        """The paired ratios and the counts so far, by their keys in `report.figures`."""
         return self.found.setdefault("figures", {})
 
     def systems_for(self, op: str) -> list[type[AgentSystem]]:

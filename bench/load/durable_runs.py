@@ -23,6 +23,7 @@ async def whole_runs(
     callers: int,
     seconds: float,
     clock_ns: Callable[[], int] = time.perf_counter_ns,
+    steps: int = STEPS,
 ) -> Load:
     """Have each caller await `run(caller)` at least once, and until `seconds` have passed."""
     began = clock_ns()
@@ -33,10 +34,10 @@ async def whole_runs(
             started = clock_ns()
             await run(caller)
             now = clock_ns()
-            samples.append((now - started) // STEPS)
+            samples.append((now - started) // steps)
             if now - began >= seconds * 1e9:
                 return
 
     await asyncio.gather(*map(call, range(callers)))
-    steps = STEPS * len(samples)
-    return Load(steps, 0, (clock_ns() - began) / 1e9, Histogram.of(samples), calls=steps)
+    total = steps * len(samples)
+    return Load(total, 0, (clock_ns() - began) / 1e9, Histogram.of(samples), calls=total)

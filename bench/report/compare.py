@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from quorate.bench.report.blocks import Block, Lines, Table
 from quorate.bench.report.columns import number
+from quorate.bench.report.figures import TITLES
 from quorate.bench.report.lookup import at
-from quorate.bench.report.targets import TARGETS
 
 SAME = ("cpu", "cores", "kernel", "python", "filesystem", "libraries")
 WITHIN = "~"
@@ -111,8 +111,8 @@ def compare(before: dict[str, Any], after: dict[str, Any]) -> list[Block]:
     ]
     old, new = (result["results"].get("figures", {}) for result in (before, after))
     figures = [
-        (target.title, *_pair(old[key]["value"], new[key]["value"], 2))
-        for key, target in TARGETS.items()
+        (title, *_pair(old[key]["value"], new[key]["value"], 2))
+        for key, title in TITLES.items()
         if key in old and key in new
     ]
     return [

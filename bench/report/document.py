@@ -1,19 +1,19 @@
-"""Builds the whole report of a run: the machine, the systems, the sections and the targets."""
+"""Builds the whole report of a run: the machine, the systems, the sections and the ratios."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from quorate.bench.report.blocks import Block, Lines
+from quorate.bench.report.figures import figures_table
 from quorate.bench.report.sections import sections
-from quorate.bench.report.targets import targets_table
 
 LOAD_QUIET_RATIO = 0.25
 """The load average per core up to which a machine counts as idle."""
 
 
 def report(result: dict[str, Any]) -> list[Block]:
-    """Return the report of a result file. Benchmarks and targets that it lacks are omitted."""
+    """Return the report of a result file. Benchmarks and figures that it lacks are omitted."""
     blocks: list[Block] = [
         Lines(_machine(result)),
         Lines(_systems(result)),
@@ -22,7 +22,7 @@ def report(result: dict[str, Any]) -> list[Block]:
     ]
     if result["interrupted"]:
         blocks.append(Lines(["INTERRUPTED: the run stopped early, so this report is incomplete."]))
-    return [*blocks, targets_table(result["results"].get("figures", {}))]
+    return [*blocks, figures_table(result["results"].get("figures", {}))]
 
 
 def was_busy(machine: dict[str, Any]) -> bool:

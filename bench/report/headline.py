@@ -1,4 +1,4 @@
-"""The tables of the benchmarks `headline`, `waiting` and `scaling`. No I/O."""
+"""The tables of the benchmarks `headline`, `realistic`, `waiting` and `scaling`. No I/O."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from quorate.bench.report.blocks import Block, Row, Table
 from quorate.bench.report.columns import number, small, whole
+from quorate.bench.report.figures import cells
 from quorate.bench.report.lookup import OURS, matching, metric
 
 PEER_NAMES = {"etcd": "etcd", "redis": "Redis", "redis-waitaof": "Redis with `WAITAOF`"}
@@ -31,6 +32,29 @@ def latency(row: Row) -> str:
     return f"{small(row['p50_us'] / 1000)} ms" if row else "-"
 
 
+def _latency_or_rate(row: Row) -> str:
+    return latency(row) if row["in_flight"] == 1 else rate(row)
+
+
+def long_loads_table(result: Row) -> Table:
+    """Return the long loads of `realistic`, with the two disks side by side."""
+    rows: dict[str, list[str]] = {}
+    for row in result["loads"]:
+        rows.setdefault(row["case"], []).extend((rate(row["spread"]), latency(row["leader"])))
+    heads = ("Operation", "Throughput", "Latency", "Throughput, slow disk", "Latency, slow disk")
+    return Table(heads, [[case, *figures, "-", "-"][:5] for case, figures in rows.items()])
+
+
+def realistic_blocks(result: Row) -> Iterator[Block]:
+    """Yield the long loads, and the comparison with DBOS."""
+    yield long_loads_table(result)
+    rows = [
+        (row["case"], *map(_latency_or_rate, (row[OURS], row["dbos"])), *cells(row["ratio"]))
+        for row in result["dbos"]
+    ]
+    yield Table(("Work on the slow disk", "quorate", "DBOS", "Ratio", "Quartiles"), rows)
+
+
 def operations_blocks(rows: list[Row]) -> Iterator[Block]:
     """Yield the loads of `headline`, quorate's first."""
 
@@ -38,22 +62,19 @@ def operations_blocks(rows: list[Row]) -> Iterator[Block]:
         system = row["system"]
         return row["case"] if system == OURS else f"{PEER_NAMES.get(system, system)}: {row['case']}"
 
-    def figure(row: Row) -> str:
-        return latency(row) if row["in_flight"] == 1 else rate(row)
-
     yield Table.of(
         sorted(rows, key=lambda row: (row["system"] != OURS, name(row).lower(), row["in_flight"])),
         ("Operation", name),
         whole("Callers", "in_flight"),
-        ("p50 or throughput", figure),
+        ("p50 or throughput", _latency_or_rate),
         whole("CPU (us)", "cpu_us_per_op"),
     )
 
 
 def waiting_blocks(found: Row) -> Iterator[Block]:
     """Yield the result of `waiting`."""
-    cells = [(WAITING[key].format(row["count"]), small(row["value"])) for key, row in found.items()]
-    yield Table(("Figure", "Measured"), cells)
+    lines = [(WAITING[key].format(row["count"]), small(row["value"])) for key, row in found.items()]
+    yield Table(("Figure", "Measured"), lines)
 
 
 def _cluster(row: Row) -> str:
@@ -65,11 +86,11 @@ def scaling_tables(rows: list[Row]) -> Iterator[Block]:
     """Yield the CPU time and the bytes per operation, with a column for each cluster."""
     clusters = list(dict.fromkeys(map(_cluster, rows)))
     for corner, field in (("CPU time (us)", "cpu_us"), ("Bytes sent", "bytes")):
-        cells: list[list[str]] = []
+        lines: list[list[str]] = []
         for operation in dict.fromkeys(row["operation"] for row in rows):
             each = {_cluster(row): row for row in matching(rows, operation=operation)}
             for role, title in ROLES.items():
                 figures = (metric(each.get(cluster), f"{role}_{field}") for cluster in clusters)
                 shown = (number(value, 1 if value < 100 else 0) for value in figures)
-                cells.append([f"{operation}: {title}", *shown])
-        yield Table([f"{corner} per operation", *clusters], cells)
+                lines.append([f"{operation}: {title}", *shown])
+        yield Table([f"{corner} per operation", *clusters], lines)

@@ -15,37 +15,34 @@ from typing import Any
 
 from quorate.bench import plots, results_file
 from quorate.bench.report import adapter_tables, tradeoffs
-from quorate.bench.report.blocks import Block, Prose, Table, as_markdown
+from quorate.bench.report.blocks import Block, Prose, as_markdown
 from quorate.bench.report.columns import number
 from quorate.bench.report.document import was_busy
-from quorate.bench.report.headline import latency, operations_blocks, rate, scaling_tables
+from quorate.bench.report.figures import TITLES, figures_table
+from quorate.bench.report.headline import (
+    long_loads_table,
+    operations_blocks,
+    realistic_blocks,
+    scaling_tables,
+)
 from quorate.bench.report.lookup import OURS, at, find, metric
 from quorate.bench.report.sections import overload_blocks
-from quorate.bench.report.targets import TARGETS, targets_table
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = ROOT / "bench/results/published.json"
 BENCHMARKS = (
-    *("headline", "langgraph", "celery", "scaling"),
+    *("headline", "realistic", "langgraph", "celery", "scaling"),
     *("tradeoffs", "failover", "agents_failover", "overload"),
 )
 """The benchmarks that the result file must contain."""
 LINE_CHARACTERS = 100
 BUSY = "The machine was busy with other work."
-README_ROWS = (
-    ("Strong `kv.put`", "kv.put", 1024),
-    ("Linearizable `kv.get`", "kv.get", 1024),
-    ("Eventual store write", "eventual store write", 1024),
-    ("Strong store write", "strong store write", 1024),
-    ("Call to an agent (actor) on another host", "remote ask", 200),
-    ("Job, from `put` to its result", "job", 192),
-)
-"""(label, case, callers under load)."""
 VERSIONS = {
     "etcd": "etcd.configuration.version",
     "Redis": "redis.configuration.version",
     "Celery": "celery.configuration.version",
     "LangGraph": "langgraph-client.configuration.version",
+    "DBOS": "dbos-postgres.configuration.version",
     "PostgreSQL": "langgraph-postgres.configuration.database",
 }
 """Where the `systems` of a run have the version of each peer."""
@@ -77,11 +74,7 @@ def _setup(run: Run) -> list[Block]:
 
 
 def _headline(run: Run) -> list[Block]:
-    loads, rows = run["results"]["headline"], list[list[str]]()
-    for title, case, callers in README_ROWS:
-        many, one = (find(loads, system=OURS, case=case, in_flight=n) for n in (callers, 1))
-        rows.append([title, rate(many), latency(one)])
-    table = Table(("Operation", "Throughput under load", "Median latency, one caller"), rows)
+    table = long_loads_table(run["results"]["realistic"])
     return [table, Prose([BUSY] if was_busy(run["machine"]) else [])]
 
 
@@ -116,8 +109,9 @@ PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
     "README.md": {"HEADLINE": _headline, "RECOVERY": _recovery},
     "docs/reference/benchmarks.md": {
         "SETUP": _setup,
+        "REALISTIC": _of("realistic", realistic_blocks),
         "OPERATIONS": _of("headline", operations_blocks),
-        "TARGETS": _of("figures", lambda figures: [targets_table(figures)]),
+        "FIGURES": _of("figures", lambda figures: [figures_table(figures)]),
         "LANGGRAPH": _of("langgraph", adapter_tables.langgraph_blocks),
         "CELERY": _of("celery", adapter_tables.celery_blocks),
         "RECOVERY": _recovery,
@@ -138,7 +132,7 @@ def read_run(path: Path) -> Run:
     run = results_file.read(path)
     found = run["results"]
     lacks = [name for name in BENCHMARKS if name not in found or at(found[name], "missing")]
-    lacks += [key for key in TARGETS if not metric(found, f"figures.{key}.value") >= 0]
+    lacks += [key for key in TITLES if not metric(found, f"figures.{key}.value") >= 0]
     lacks += [*run["failed"], *(["its end"] if run["interrupted"] else [])]
     if lacks:
         raise results_file.WrongResult(f"{path} lacks {', '.join(lacks)}: measure again")

@@ -27,7 +27,12 @@ from quorate.bench.report.columns import (
     small,
     whole,
 )
-from quorate.bench.report.headline import operations_blocks, scaling_tables, waiting_blocks
+from quorate.bench.report.headline import (
+    operations_blocks,
+    realistic_blocks,
+    scaling_tables,
+    waiting_blocks,
+)
 from quorate.bench.report.lookup import (
     OURS,
     Results,
@@ -68,6 +73,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
     failover = found.get("agents_failover", {})
     return [
         *section("headline", "Main operations", operations_blocks),
+        *section("realistic", "Long loads, slow disks and real values", realistic_blocks),
         *section("waiting", "The cost of waiting", waiting_blocks),
         *section("scaling", "Cost per operation by number of simulated hosts", scaling_tables),
         *section("writes", "Writes of 100 bytes", lambda rows: _loads(rows, systems)),

@@ -16,7 +16,7 @@ from quorate.bench.systems.processes import Processes, load_timeout_s, shares
 from quorate.bench.workers.usage import cpu_s, memory_mb
 
 TELLS = ("tell_at_most_once", "tell_at_least_once", "tell_exactly_once")
-RUNS = ("put", "steps", "writing_steps")
+RUNS = ("put", "steps", "writing_steps", "orders")
 
 
 class AgentSystem(Processes):

@@ -17,7 +17,9 @@ START_TIMEOUT_S = 120.0
 class Dbos(PythonPeer):
     """The code shared by both databases."""
 
-    peer = peer_python.Peer("dbos", ("dbos==3.9.0", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13"))
+    peer = peer_python.Peer(
+        "dbos", ("dbos==3.9.0", "pydantic>=2,<3", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13")
+    )
     synced = True
     slow = True
     ops = ("steps",)
@@ -49,6 +51,7 @@ class DbosPostgres(postgres.OnPostgres, Dbos):
     """Three processes, as quorate has, and the server."""
 
     name = "dbos-postgres"
+    ops = ("steps", "orders")
 
     async def _start(self) -> None:
         await self._start_hosts(await self._start_database())

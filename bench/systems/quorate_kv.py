@@ -38,7 +38,7 @@ class RaftGroup(System):
     def configuration(cls) -> dict[str, Any]:
         return {
             "version": VERSION,
-            "hosts": "three processes on 127.0.0.1, quorate.Host(tune_interpreter=True)",
+            "hosts": "three processes on 127.0.0.1, with default settings",
             "load": "inside the host processes (embedding), host.kv.put / host.kv.get",
         }
 
@@ -54,6 +54,7 @@ class RaftGroup(System):
             "data": str(self.folder / host),
             "listen": self.peers[host],
             "peers": self.peers,
+            "tune_interpreter": False,  # the workers of an earlier checkout would turn it on
             **self.more_settings(host),
         }
         command = [*python_command("quorate.bench.workers"), self.command_set, json.dumps(settings)]

@@ -20,7 +20,7 @@ from quorate.bench import paired_ratios
 from quorate.bench.cases import headline
 from quorate.bench.plan import FULL
 from quorate.bench.report.blocks import Table
-from quorate.bench.report.targets import Target
+from quorate.bench.report.figures import cells
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
 
@@ -109,8 +109,9 @@ def main(argv: Sequence[str] | None = None) -> int:
             export(args.commit, baseline)
             for name in args.only or STEPS:
                 for field, ratio in asyncio.run(compare(baseline, name, args.pairs)).items():
-                    limit = args.limit if field == CPU else None
-                    rows.append(Target(f"{name}: {field}", at_most=limit).cells(ratio))
+                    verdict = "reached" if round(ratio["value"], 2) <= args.limit else "missed"
+                    check = (f"at most {args.limit:g}", verdict) if field == CPU else ("", "")
+                    rows.append((f"{name}: {field}", *cells(ratio), *check))
         except subprocess.CalledProcessError as error:
             print(f"{error.cmd[0]} failed: {error.stderr.decode().strip()}", file=sys.stderr)
             return 2

@@ -1,6 +1,6 @@
 """The benchmark process that embeds one quorate host and runs a set of commands on it.
 
-The host runs as under `quorate host`. The harness starts the process with
+The host has default settings. The harness starts the process with
 `python -m quorate.bench.workers MODULE:CLASS '{"id", "data", "listen", "peers"}'`. The class is
 `HostCommands` or a subclass, and only its own module is imported.
 """
@@ -20,7 +20,6 @@ from quorate.hosts.cli.loop import run as run_loop
 
 async def main(command_set: type[HostCommands], settings: dict[str, Any]) -> None:
     """Run one host until the harness sends `stop` or exits."""
-    settings.setdefault("tune_interpreter", True)
     async with quorate.Host(settings.pop("id"), **settings) as host:
         await serve(handlers_of(command_set(host)))
 

@@ -13,7 +13,7 @@ from quorate.bench import paired_ratios
 from quorate.bench.cases.headline import RATIOS, ROUNDS, WAITAOF_JOBS
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
-from quorate.bench.report.targets import Target
+from quorate.bench.report.figures import cells
 
 pytestmark = pytest.mark.processes
 
@@ -46,16 +46,11 @@ def test_the_spread_is_the_quartiles_of_the_ratios() -> None:
 
 @pytest.mark.parametrize("failed", [Load(9, 1, 1.0, Histogram.of([5])), Load(0, 0, 1.0)])
 @pytest.mark.parametrize("figures", [paired_ratios.rates, paired_ratios.latencies])
-def test_a_failed_burst_gives_no_ratio_and_no_verdict(failed: Load, figures) -> None:
+def test_a_failed_burst_gives_no_ratio(failed: Load, figures) -> None:
     good = Load(9, 0, 1.0, Histogram.of([5]))
     found = paired_ratios.ratio(figures([good] * 3), figures([good, failed, good]))
     assert math.isnan(found["value"])
-    assert Target("title", at_least=1).cells(found) == ("title", "-", "", "at least 1", "")
-
-
-def test_a_verdict_follows_the_direction_of_its_bound() -> None:
-    targets = (Target("", at_most=1), Target("", at_least=1), Target(""))
-    assert [target.cells({"value": 0.9})[-1] for target in targets] == ["reached", "missed", ""]
+    assert cells(found) == ("-", "")
 
 
 def test_the_sides_of_each_ratio_are_neighbours_and_each_case_is_measured_once() -> None:
