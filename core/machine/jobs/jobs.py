@@ -202,12 +202,8 @@ class JobApplier:
         pending = [job for job in jobs if self._kv.record(OUTBOX, outbox_key(name, job[0]))]
         revision, refused, *_ = self.put([*command[:4], pending, None])
         for position in sorted(set(range(len(pending))).difference(refused)):
-            self._leave_outbox(name, pending[position][0])
+            self._kv.discard(OUTBOX, outbox_key(name, pending[position][0]))
         return [revision]
-
-    def _leave_outbox(self, name: str, id_: str) -> bool:
-        """Delete a job's row in the outbox, and return whether it had one."""
-        return self._kv.discard(OUTBOX, outbox_key(name, id_))
 
     def exchange(self, command: list[Any]) -> Result:
         """[revision, the positions of the reports that came too late, the IDs that were taken]"""
@@ -356,7 +352,7 @@ class JobApplier:
         _, _, name, now_ms, id_ = command
         table = self._table
         revision, queue = table.begin(), table.open(name, now_ms)
-        if self._leave_outbox(name, id_) and table.find(queue, id_) is None:
+        if self._kv.discard(OUTBOX, outbox_key(name, id_)) and table.find(queue, id_) is None:
             # The job passes through the queue, so that those who await it are woken.
             queue.last_us += 1
             table.write(queue, id_, None, JobRow(_NORMAL, queue.last_us).at(revision), b"")

@@ -263,14 +263,10 @@ class HealthMonitor:
         if action.remedy == "clean_up":
             seen.weighed_at = float("-inf")
             self._clean_up(activation)
-        elif action.remedy == "restart":
-            self.restarts.restart(activation, f"{action.finding}: {action.text}")
-        elif action.remedy == "restore":
-            self.restarts.restart(
-                activation,
-                f"{action.finding}: {action.text}",
-                partial(_restored, self.backups, action.text),
-            )
+        elif action.remedy in ("restart", "restore"):
+            restores = action.remedy == "restore"
+            repair = partial(_restored, self.backups, action.text) if restores else None
+            self.restarts.restart(activation, f"{action.finding}: {action.text}", repair)
 
     def _clean_up(self, activation: Activation) -> None:
         if "on_cleanup" not in activation.cls.overrides:
