@@ -93,3 +93,22 @@ async def test_clients_and_http_get_the_reason(monkeypatch):
         async with aiohttp.request("PUT", url, json={"value": 1}) as response:
             assert response.status == 507
             assert "delete data" in await response.text()
+
+
+async def test_job_results_leave_the_reserve(tmp_path, mount):
+    async def handle(_):
+        return VALUE
+
+    for name in "abc":
+        mount(name, 96)
+    async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
+        host = cluster.hosts["a"]
+        queue = host.queue("q", retry=1)
+        await queue.put_many(range(2000))
+        worker = asyncio.create_task(queue.work(handle, concurrency=8, grace=1))
+        await asyncio.sleep(15)
+        assert all(one.runtime.folder.space()[0] > 8 << 20 for one in cluster.hosts.values())
+        assert (await host.health()).problems[0].kind == "no_space"
+        await queue.delete()
+        worker.cancel()
+        await asyncio.wait([worker])
