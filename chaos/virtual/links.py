@@ -230,7 +230,8 @@ class VirtualLinks:
         return max(0.0, busy_until - now) + fault.slow_s + links[peer, self.host_id].fault.slow_s
 
     def rtt(self, peer: str) -> float | None:
-        return RTT_S if peer in self._up else None
+        weather = self._network.weather
+        return min(RTT_S, weather.delay_min_s + weather.delay_max_s) if peer in self._up else None
 
     def reachability(self) -> dict[str, dict[str, object]]:
         result: dict[str, dict[str, object]] = {}

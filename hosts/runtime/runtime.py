@@ -326,6 +326,7 @@ class Runtime(Hooks):
         self.request_keeper.start()
         if settings.command_version_max is not None:
             self._tasks.spawn(self.group.versions.store_postponement())
+        self.driver.node.leadership.rtt_s = self.mesh.rtt
         self.reserve.start(self.driver)
         self.stores.start()
         self.partition.start()
