@@ -165,11 +165,14 @@ class LocalPages(Page[T]):
         after: str,
         read_async: Callable[[str], Awaitable[Page[T]]] | None = None,
     ) -> None:
-        page = read(after)
-        super().__init__(page, page.after, page.cursor)
         self._read, self._catch_up, self._from = read, catch_up, after
         self._read_async = read_async
         """Reads the awaited pages of a listing that must yield to the event loop."""
+        self._read_own()
+
+    def _read_own(self) -> None:
+        page = self._read(self._from)
+        super().__init__(page, page.after, page.cursor)
 
     async def _page(self, after: str) -> Page[T]:
         if after == self._from:

@@ -138,10 +138,10 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._level
             if started := self._direct.put(key, data, level, options.get("timeout")):
-                began = self._plane.clock.monotonic()
+                began = self._plane.clock.monotonic() if level == "strong" else 0.0
                 try:
                     return await started
-                except NotFound:  # the store was deleted first
+                except NotFound:  # a strong write found the store deleted
                     until = began + self._plane.group.seconds(options.get("timeout"))
                     options["timeout"] = self._plane.left(until)
         return await self._write(key, options, lambda asked: self._writes.put(key, data, asked))

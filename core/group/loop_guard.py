@@ -68,6 +68,10 @@ class LoopGuard:
             "asyncio.run_coroutine_threadsafe(call, loop).result()"
         )
 
+    @property
+    def is_current(self) -> bool:
+        return _get_running_loop() is self._loop
+
     def is_free(self) -> bool:
         """Return whether the caller is on this loop, or neither this loop nor the caller's is
         running.

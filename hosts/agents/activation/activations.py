@@ -56,6 +56,9 @@ REASON_CHARS_MAX: Final = 300
 SLICES: Final = 10
 SLICE_AGENTS_MIN: Final = 256
 """Each tick checks this many agents for idleness, or a tenth of them if that is more."""
+CROWD_AGENTS: Final = 5000
+"""With many more agents in memory, a garbage collection would take a large part of the lease."""
+CROWD_IDLE_S: Final = 1.0
 
 
 @dataclass(eq=False, repr=False)
@@ -393,6 +396,8 @@ class Activations:
         for _ in range(min(self._slice_agents, len(self._to_check))):
             activation = self._to_check.pop()
             idle_s = activation.cls.cls.idle_after_s
+            if idle_s and len(self.live) > CROWD_AGENTS and _keeps_nothing_in_memory(activation):
+                idle_s = min(idle_s, CROWD_IDLE_S)
             if (
                 idle_s is not None
                 and now - activation.last_active >= idle_s
@@ -463,3 +468,14 @@ class Activations:
             "in_memory": len(self.live),
             **{f"{name}_total": count for name, count in self._counts.items()},
         }
+
+
+def _keeps_nothing_in_memory(activation: Activation) -> bool:
+    """Return whether the agent could not tell that it was passivated."""
+    cls, hooks = activation.cls.cls, activation.cls.overrides
+    if cls.__init__ is not object.__init__ or hooks - {"on_start", "on_reminder", "on_down"}:
+        return False
+    has_attributes = object.__getstate__(activation.agent) != {"_activation": activation}
+    return activation.status is Status.ACTIVE and not (
+        has_attributes or activation.state.local.keys()
+    )

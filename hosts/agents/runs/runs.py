@@ -34,7 +34,7 @@ from quorate.hosts.agents.runs.schedules import (
     Schedules,
     check_schedule_name,
 )
-from quorate.hosts.agents.runs.sliced_pages import read_at_once
+from quorate.hosts.agents.runs.sliced_pages import DeferredPages, read_at_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
@@ -447,7 +447,8 @@ class Runs(PublicApi):
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
-        return LocalPages(
+        pages = DeferredPages if self._group.own_loop.is_current else LocalPages
+        return pages(
             lambda cursor: read_at_once(listing.page(cursor)), self._catch_up, after, listing.read
         )
 

@@ -1,5 +1,6 @@
 """Listings and counts agree with the stored runs, and their work does not grow with them."""
 
+import asyncio
 import random
 from fnmatch import fnmatchcase
 
@@ -9,6 +10,7 @@ from hypothesis import strategies as st
 
 import quorate
 from quorate.core.machine import commands
+from quorate.core.pagination import LocalPages
 from quorate.hosts.agents.runs import index, listing, rows, sorted_entries
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.runs import read_page
@@ -288,3 +290,14 @@ async def test_invalid_arguments_are_refused():
         with pytest.raises(quorate.UsageError, match="since="):
             await runs.count(since="today")
         assert await runs.list(since=-1e308, until=10**400) == []
+
+
+@pytest.mark.parametrize("wrap", [lambda page: page, lambda page: asyncio.wait_for(page, 5)])
+async def test_an_awaited_page_is_read_only_in_slices(small, monkeypatch, wrap):
+    async with running(hosts=1) as cluster:
+        host, at_once = cluster.hosts["a"], []
+        await commit(host, (writes_of(f"r{n:02}", "done", 1) for n in range(20)))
+        monkeypatch.setattr(LocalPages, "_read_own", lambda page: at_once.append(page))
+        assert len(await wrap(host.runs.list(status="done"))) == 20
+        assert len([run async for run in host.runs.list(status="done")]) == 20
+        assert not at_once
