@@ -2,6 +2,9 @@
 
 Steps, bodies, jobs and handlers mark their context. Only the outermost call of an operation resends
 it, because only that call knows whether the user has set a timeout.
+
+A turn that runs ahead of a commit puts its `OutputGate` in the same place, so the same calls wait
+for that commit, and other callers pay for no second check.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from quorate.core.errors import (
     StorageFull,
     Unavailable,
 )
+from quorate.core.output_gate import OutputGate
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
@@ -41,7 +45,9 @@ class BackgroundWork(NamedTuple):
 
 
 _new_work: Final = maker(BackgroundWork)
-background: Final = ContextVar[BackgroundWork | None]("quorate_background", default=None)
+background: Final = ContextVar[BackgroundWork | OutputGate | None](
+    "quorate_background", default=None
+)
 
 
 def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
@@ -64,6 +70,12 @@ def end_background(token: Token[Any]) -> None:
         return
 
 
+async def wait_for_earlier_turns() -> None:
+    """Pass the caller's `OutputGate`, if it has one. Raises `NotCommitted`."""
+    if isinstance(gate := background.get(), OutputGate):
+        await gate.enter()
+
+
 async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
     """Await a call. In background work, repeat it while it is refused for overload or space.
 
@@ -75,6 +87,9 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
     began, refusals, token = now(), count(1), background.set(None)
     try:
+        if isinstance(work, OutputGate):
+            await work.enter()
+            return await call(*args, **options)
         while True:
             try:
                 return await call(*args, **options)

@@ -102,6 +102,11 @@ class AgentHooks:
     """`Agent` declares the valid levels. Without `Never` here, mypy would narrow the type to the
     level that a subclass sets, and forbid another level in that class's subclasses.
     """
+    share_commits: ClassVar[bool | None] = None
+    """Whether a waiting turn may start before the previous one is committed, and share its commit.
+    By default it may, unless the previous turn wrote strong state. What it sends through quorate
+    waits for that commit, but its outside effects could rest on a write that is then lost.
+    """
     keep_state: ClassVar[bool] = False
     """Whether a new agent inherits the state of a dead agent with the same name."""
     idle_after_s: ClassVar[float | None] = 600.0

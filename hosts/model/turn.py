@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from quorate.core.errors import QuorateError
+from quorate.core.output_gate import OutputGate
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.message import Message
 
@@ -36,6 +37,8 @@ class Turn:
     started_at: float
     shared: bool
     buffer: Writes | None = None
+    gate: OutputGate | None = None
+    """The commit of earlier turns that was pending when this turn started."""
     # Subscripted factories would slow every turn.
     marks: list[Mark] = field(default_factory=list)
     on_closed: list[Callable[[], object]] = field(default_factory=list)

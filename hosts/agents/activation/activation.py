@@ -4,6 +4,7 @@ Invariants:
 
 - A message leaves the mailbox only while the host may act for its agents.
 - A turn's changes are committed atomically after its method returns, and before the reply is sent.
+- Waiting turns may share a commit: see `shared_commit.py`.
 - Shared turns start in mailbox order, may overlap with later turns, and change nothing.
 - When the activation ends, messages that have not started are returned unchanged.
 """
@@ -11,10 +12,12 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from quorate.core.background_calls import background
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
@@ -34,6 +37,12 @@ from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
 from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
+from quorate.hosts.agents.activation.shared_commit import (
+    NO_COMMIT,
+    LastCommit,
+    SharedCommit,
+    may_share,
+)
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.model.classes import AgentClass, Method
@@ -126,14 +135,16 @@ class Activation:
     start_counts: bool = False
     """Whether a failure of this activation is the agent's fault, and not the cluster's."""
     turn: Turn | None = None
-    """The exclusive turn that runs now."""
+    """The exclusive turn that runs now, or else the last one that waits for `pending`."""
+    pending: SharedCommit | None = None
+    last_commit: LastCommit = NO_COMMIT
     shared_turns: dict[Turn, asyncio.Task[None]] = field(
         default_factory=dict[Turn, asyncio.Task[None]]
     )
     turns: int = 0
     shared_started: int = 0
     commits: int = 0
-    """The number of turns that committed changes."""
+    """The number of commits."""
     busy_s: float = 0.0
     """The total duration of its turns, including time spent waiting."""
     meter: CpuMeter | None = None
@@ -356,6 +367,9 @@ class Activation:
                 await self._wake
                 self._wake = None
                 continue
+            if self.pending is not None and self.pending.sealed.is_set():
+                await self.pending.flush()
+                continue
             at = now()
             if (at > pace.ask_at or pace.closed) and not entered:
                 await pace.enter(self, at)
@@ -385,6 +399,8 @@ class Activation:
             else:
                 await self._exclusive(message, method, at)
             if self._stop_reason is not None:
+                if self.pending is not None:
+                    await self.pending.flush()
                 host.on_stops_itself(self, self._stop_reason)
                 return
             if self.throttle_s:
@@ -471,6 +487,10 @@ class Activation:
             turn.until = began + limit_s
         if marks:
             turn.marks = marks
+        if self.pending is not None and may_share(self, message):
+            turn.gate, self.pending.has_running_turn = self.pending, True
+            self.state.begin(turn).earlier = self.pending.buffer
+            background.set(turn.gate)
         running = self.host.running
         running[self] = None
         current_turn.set(turn)
@@ -493,6 +513,10 @@ class Activation:
                 self._break_off(turn, message, error)
                 raise
             ok = False
+        finally:
+            if turn.gate is not None:
+                turn.gate.has_running_turn = False
+                background.set(None)
         if not ok:
             task = asyncio.current_task()
             if turn.stopped is not None and task is not None:
@@ -500,7 +524,7 @@ class Activation:
             label_error(turn, value)
             self._roll_back(turn)
         turn.close()
-        self.turn = None
+        self.turn = self.pending and turn
         running.pop(self, None)
         current_turn.set(None)
         self.turns += 1
@@ -510,11 +534,30 @@ class Activation:
         self.busy_s += at - began
         if self.mailbox.backlog or pace.is_saturated:
             self.mailbox.admission().on_finish(ticket_of(message), began, at)
-        if message.timing is not None:
+        if self.pending is not None:
+            self.pending.hold(turn, ok, value)
+            return
+        if message.timing is not None:  # as `reply` does, without reading the clock again
             message.timing.add(at - message.came_at, ok)
         self._end(message, ok, value)
         if self._still is not None:
             resolve(self._still)
+
+    def reply(self, message: Message, ok: bool, value: object) -> None:
+        """Report the outcome of a turn that has waited for a shared commit."""
+        if message.timing is not None:
+            message.timing.add(self.last_active - message.came_at, ok)
+        self._end(message, ok, value)
+
+    def on_commit_ended(self, error: QuorateError | None) -> None:
+        """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
+        turn, self.pending, self.last_active = self.turn, None, self.host.now()
+        if turn is None or turn.closed:
+            self.turn = None
+            resolve(self._still)
+        elif error is not None and turn.gate is not None:
+            self._roll_back(turn)  # now, because `state.local` is undone newest first
+            self._stop(turn, error)
 
     def _break_off(self, turn: Turn, message: Message, error: BaseException) -> None:
         """Clean up a turn whose task is ending."""
@@ -523,7 +566,7 @@ class Activation:
             return  # the loop is closed, so there is nobody to notify
         self._roll_back(turn)
         turn.close()
-        self.turn = None
+        self.turn = self.pending and turn
         if self.status in OVER:
             self._end(message, False, label_error(turn, self._cut_short(turn)))
         else:
@@ -571,6 +614,9 @@ class Activation:
 
     async def _run(self, turn: Turn, message: Message, method: Method | None) -> Any:
         """Run the method, commit its writes, and return its result."""
+        if self.pending is not None and turn.gate is None:  # it may read only committed state
+            await (self.pending.ended.wait() if turn.shared else self.pending.flush())
+            await self._wait_for_ownership(turn)
         once = None
         if message.options is not None and "request_id" in message.options and not turn.shared:
             once = self.state.once(message, () if method is None else method.names)
@@ -603,10 +649,28 @@ class Activation:
         if once is not None:
             once.keep(value, turn)
         if turn.buffer is not None or turn.marks:
-            await self._commit(turn)
+            is_busy = turn.gate or self.mailbox.queue or message.came_at < self.last_commit.ended_at
+            if not (is_busy and await self._share_commit(turn)):
+                await self.commit(turn)
         elif not self.holds:  # another activation may have made the result stale
             await self._wait_for_ownership(turn)
         return value
+
+    async def _share_commit(self, turn: Turn) -> bool:
+        """Add a turn's writes to a shared commit, or return False once it can commit alone."""
+        buffer, consent = self.state.begin(turn), self.cls.cls.share_commits
+        buffer.done = True
+        is_allowed = (not buffer.strong if consent is None else consent) and not turn.marks
+        if (pending := self.pending) is not None:
+            is_open = is_allowed and self.holds and not pending.sealed.is_set()
+            if is_open and self.state.can_share(buffer, pending.buffer):
+                pending.buffer.absorb(buffer)
+                return True
+            await pending.enter()
+        if is_allowed and may_share(self, turn.message) and self.state.can_share(buffer, None):
+            self.pending = SharedCommit(self, turn)
+            self.pending.buffer.absorb(buffer)
+        return self.pending is not None
 
     async def _wait_for_ownership(self, turn: Turn) -> float:
         """Wait until no other host can be running the agent. Returns the commit's deadline."""
@@ -621,7 +685,8 @@ class Activation:
             )
         return until
 
-    async def _commit(self, turn: Turn) -> None:
+    async def commit(self, turn: Turn, latest: float = math.inf) -> None:
+        """Commit the writes of a turn, by the monotonic time `latest` at most."""
         if self.read_only:
             raise Partitioned(
                 f"agent {self.name!r} is read-only while its host {self.host_id!r} cannot reach a "
@@ -630,7 +695,7 @@ class Activation:
         until = await self._wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.committing = True
-        await buffer.commit(until, turn.marks)
+        await buffer.commit(until if until < latest else latest, turn.marks)
         turn.committing = False
         self.commits += 1
 
@@ -757,10 +822,15 @@ class Activation:
             text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
+    def exclusive_turns(self) -> tuple[Turn | None, ...]:
+        """Return `turn` and the turns that wait for a shared commit."""
+        return self.turn, *(self.pending.outcomes if self.pending else ())
+
     def turn_of(self, message: Message) -> Turn | None:
         """Return the turn that is handling a message, if any."""
-        if self.turn is not None and self.turn.message is message:
-            return self.turn
+        for turn in self.exclusive_turns():
+            if turn is not None and turn.message is message:
+                return turn
         return message.shared_turn if message.shared_turn in self.shared_turns else None
 
     def stop_after_turn(self, reason: str) -> None:
@@ -817,6 +887,9 @@ class Activation:
         """End the activation immediately, without hooks. Returns the messages not yet started."""
         if happening is not None and self.status is not Status.GONE:
             self.become(happening)
+        if self.pending is not None:
+            self.pending.task.cancel()
+            self.pending.end(self._cut_short(self.pending.turn))
         if self._pump is not None and self._pump is not asyncio.current_task():
             self._pump.cancel()
             turn = self.turn
@@ -843,7 +916,8 @@ class Activation:
 
     def tasks(self) -> list[asyncio.Task[None]]:
         """Return the activation's tasks, which may have finished."""
-        return [task for task in (self._pump, *self.shared_turns.values()) if task is not None]
+        tasks = self._pump, self.pending and self.pending.task, *self.shared_turns.values()
+        return [task for task in tasks if task is not None]
 
     def describe(self) -> dict[str, Any]:
         """Return the status and statistics as plain values."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Self, cast
 
 from quorate.consistency.store.levels import PlainLevel
+from quorate.core.background_calls import wait_for_earlier_turns
 from quorate.core.retry import Retry
 from quorate.hosts.model.blocking import THREADS, refuse_in_thread
 from quorate.hosts.model.hooks import AgentHooks, Delivery, OnCancel, Priority
@@ -59,6 +60,7 @@ def _services(activation: Activation) -> AgentServices:
 
 
 async def _stop(activation: Activation, reason: str) -> None:
+    await wait_for_earlier_turns()
     activation.stop_after_turn(reason)
 
 

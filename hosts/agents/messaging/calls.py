@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
@@ -201,7 +202,8 @@ class Calls:
         )
         message.wait_s = explicit_s or self._timeout_s
         self.put_off(message, message.wait_s)
-        self.dispatch(target, message)
+        if not self._hold(message, self.dispatch):
+            self.dispatch(target, message)
         return message
 
     def tell(
@@ -227,9 +229,9 @@ class Calls:
         if self._own_loop.is_free():
             self._send(target, message)
         else:  # called from another thread
-            self._own_loop.call_soon(lambda: self._send_for_thread(target, message))
+            self._own_loop.call_soon(lambda: self._send_deferred(target, message))
 
-    def _send_for_thread(self, target: str, message: OutgoingMessage) -> None:
+    def _send_deferred(self, target: str, message: OutgoingMessage) -> None:
         try:
             self._send(target, message)
         except QuorateError as error:
@@ -258,7 +260,7 @@ class Calls:
         if turn is None:
             message.sender = self._program
         else:
-            activation = turn.activation
+            activation, message.gate = turn.activation, turn.gate
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
             if not activation.holds:
                 raise Fenced(
@@ -281,7 +283,31 @@ class Calls:
                     turn.on_closed.append(lambda: self.giving_up.end_with(turn, message))
         return message
 
+    def _hold(self, message: OutgoingMessage, send: Callable[[str, OutgoingMessage], None]) -> bool:
+        """Call `send` once the earlier turns are committed, or return False if they already are."""
+        gate, message.gate = message.gate, None
+        if gate is None or (gate.ended.is_set() and gate.error is None):
+            return False
+
+        def release() -> None:
+            if error := gate.error or self._stopped:
+                if message.kind == "tell":
+                    self._on_dead(message.target, message, str(error))
+                message.fail(copy(error))
+            elif not message.ended:
+                send(message.target, message)
+
+        if message.kind == "ask":
+            gate.sealed.set()
+        if gate.ended.is_set():
+            release()
+        else:
+            gate.on_ended.append(release)
+        return True
+
     def _send(self, target: str, message: OutgoingMessage) -> None:
+        if message.gate is not None and self._hold(message, self._send_deferred):
+            return
         activation = self._live.get(target)
         if (
             activation is not None

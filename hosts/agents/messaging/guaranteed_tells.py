@@ -35,6 +35,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.output_gate import OutputGate
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
@@ -211,6 +212,7 @@ class _PendingTell(NamedTuple):
     options: dict[str, Any]
     sender: str
     retry: Retry
+    gate: OutputGate | None = None
     sent_at: float = 0.0
 
 
@@ -275,7 +277,9 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        self._put(_PendingTell(target, method, body, sent, sender, retry))
+        if gate := turn and turn.gate:
+            gate.sealed.set()  # the turn must not join a commit that could drop this message
+        self._put(_PendingTell(target, method, body, sent, sender, retry, gate=gate))
 
     # --- with the turn's commit -------------------------------------------------------------------
 
@@ -365,7 +369,10 @@ class GuaranteedSender:
         tracing.clear()  # each message has its own trace context
         line = self._lines[key]
         while line:
-            await self._until_acknowledged(line[0])
+            if gate := line[0].gate:
+                await gate.flush()
+            if not (gate and gate.error):
+                await self._until_acknowledged(line[0])
             self._waiting_bytes -= len(line.popleft().body) + MESSAGE_BYTES
             self._waiting -= 1
         del self._lines[key]

@@ -13,6 +13,7 @@ from typing import Any, Protocol, cast
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.histogram import Histogram
+from quorate.core.output_gate import OutputGate
 from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
@@ -63,6 +64,7 @@ class OutgoingMessage(Message):
         "asked_at",
         "bucket",
         "caller",
+        "gate",
         "known",
         "peer",
         "route",
@@ -85,6 +87,8 @@ class OutgoingMessage(Message):
         """The route that it took, until it is known to have arrived."""
         self.turn: Turn | None = None
         """The turn that waits for it."""
+        self.gate: OutputGate | None = None
+        """The commit that must succeed before it is sent."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None

@@ -16,6 +16,7 @@ from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
+from quorate.core.background_calls import wait_for_earlier_turns
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
@@ -64,8 +65,8 @@ class AgentState(PublicApi, TypedKeys):
     """
 
     _quorate_hidden = (
-        "begin close export_local import_local in_doubt once read_crdt read_hidden settled "
-        "used_bytes write_hidden"
+        "begin can_share close export_local import_local in_doubt once read_crdt read_hidden "
+        "settled used_bytes write_hidden"
     )
 
     name = "state"
@@ -90,7 +91,9 @@ class AgentState(PublicApi, TypedKeys):
         self.once = self._committer.once
         self._reads = StateReads(progress, settling, parts.reads)
         self._listing = StateListing(progress, parts.listing, self._reads)
-        self._logs = AgentLogs(progress, settling, self._reads, Turns(self._writing, self._mine))
+        self._logs = AgentLogs(
+            progress, settling, self._reads, Turns(self._writing_alone, self._mine)
+        )
         self._consistency = consistency
         self._cache = cache
         self._on_closed = on_closed
@@ -231,7 +234,8 @@ class AgentState(PublicApi, TypedKeys):
         if type(version) is not int or version < 0:
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         full = self._keys.full(key)
-        buffer = self._writing(key)
+        await wait_for_earlier_turns()
+        buffer = self._writing_alone(key)
         self._refuse_degraded(key)
         until = self._plane.until(None)
         await self._reads.bring(full, until)
@@ -269,6 +273,8 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         requested = parse_write(options, self._level(), key, crdt=True)
+        if buffer.earlier is not None:  # they may have given the key another type
+            await wait_for_earlier_turns()
         if not self._progress.core.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         state = self._reads.state_of(full, kind)
@@ -343,6 +349,9 @@ class AgentState(PublicApi, TypedKeys):
         """
         full = self._keys.full(key)
         level = read_level(options, self._level(), key, crdt=False)
+        await wait_for_earlier_turns()
+        if (buffer := self._mine()) is not None:  # a commit gives a key only one new version
+            buffer.commits_alone = True
         view = await self._view(full, key, options, crdt=False)
         return Entry(
             key,
@@ -465,6 +474,10 @@ class AgentState(PublicApi, TypedKeys):
             turn.buffer = self._committer.begin()
         return turn.buffer
 
+    def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
+        """See `Committer.can_share`."""
+        return self._committer.can_share(buffer, shared)
+
     def export_local(self) -> dict[str, Any]:
         """Return the contents of `local`, for a checkpoint."""
         return self.local.dump()
@@ -506,6 +519,7 @@ class AgentState(PublicApi, TypedKeys):
         Raises:
             NotCommitted: The outcome of an earlier commit could not be determined.
         """
+        await wait_for_earlier_turns()
         await self.settled()
         return token_of(self._progress.past)
 
@@ -565,6 +579,11 @@ class AgentState(PublicApi, TypedKeys):
         if turn is None or turn.closed or turn.activation is not self._holder or turn.shared:
             raise UsageError(self._why_not(turn, key))
         return self.begin(turn)
+
+    def _writing_alone(self, key: str) -> TurnBuffer:
+        buffer = self._writing(key)
+        buffer.commits_alone = True
+        return buffer
 
     def _refuse_degraded(self, key: str) -> None:
         """Raise `NoQuorum` if this host cannot make a strong write."""

@@ -165,6 +165,8 @@ class TurnBuffer:
     local_bytes = 0
     op_bytes = 0
     """The size charged for CRDT operations."""
+    result_bytes = 0
+    """The size of the results that are stored under request IDs."""
     wait_for = 1
     durable = False
     """Whether a local update must be on disk before the reply is sent."""
@@ -179,6 +181,10 @@ class TurnBuffer:
     uploads: tuple[bytes, ...] = ()
     """The references to the new large values of the commit."""
     notes: dict[tuple[str, str], bytes | None] | None = None
+    earlier: TurnBuffer | None = None
+    """The uncommitted writes of earlier turns, which this turn reads."""
+    commits_alone = False
+    """Whether the turn has used versions or event logs, which count on a commit of its own."""
     _dots: Dots | None = None
     _undo: list[Callable[[], object]] | None = None
 
@@ -321,6 +327,20 @@ class TurnBuffer:
             self.notes = {}
         self.notes[namespace, key] = value
 
+    def absorb(self, later: TurnBuffer) -> None:
+        """Add the writes of a later turn, for which `Committer.can_share` is true."""
+        for level in filter(None, (later.weakest, later.receipt.asked)):
+            self._asked(WriteSpec(level, durable=later.durable))  # pyright: ignore[reportArgumentType]
+        for key in later.strong:
+            self.puts.pop(key, None)
+        self.strong |= later.strong
+        self.puts |= later.puts
+        self.rows += later.rows
+        self.strong_bytes += later.strong_bytes
+        self.local_bytes += later.local_bytes
+        self.result_bytes += later.result_bytes
+        self.undo.extend(later.undo)
+
     def _admit_notes(self, notes: dict[tuple[str, str], bytes | None]) -> None:
         room_bytes = STRONG_BYTES_MAX - self.strong_bytes
         for (namespace, key), value in notes.items():
@@ -377,7 +397,7 @@ class TurnBuffer:
             return True, self.puts[key]
         if key in self.strong:
             return True, self.strong[key]
-        return False, None
+        return (False, None) if self.earlier is None else self.earlier.shown(key)
 
     # --- commit and rollback ----------------------------------------------------------------------
 

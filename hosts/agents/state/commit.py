@@ -37,10 +37,10 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import CommitResult
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.hosts.agents.state import apply, deleted_values, quota
+from quorate.hosts.agents.state import apply, deduplication, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
-from quorate.hosts.agents.state.buffer import Dots, Row, TurnBuffer
+from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX, Dots, Row, TurnBuffer
 from quorate.hosts.agents.state.deduplication import Deduplicator, Request, StoredResults
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
@@ -56,6 +56,8 @@ STEPS: Final = ("asked", "strong", "local", "held")
 """The points at which `on_step` is called: before and after the strong part, after the local part,
 and once it is on disk.
 """
+SHARED_BYTES_MAX: Final = 512 * 1024
+"""The limit for the writes and stored results of the turns that share a commit."""
 
 
 def is_message(row: Row) -> bool:
@@ -92,6 +94,30 @@ class Committer:
         if self._requests is None:
             self._requests = StoredResults(self._progress, self._settling, self.begin)
         return Request(self._requests, message, names)
+
+    def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
+        """Return whether a turn can join the writes in `shared`, or begin a shared commit.
+
+        A turn that might be refused commits alone, so that the refusal fails no other turn.
+        """
+        is_special = buffer.commits_alone or buffer.drafts or buffer.large or buffer.notes
+        has_options = buffer.sessions or buffer.wait_for > 1 or (buffer.puts and not buffer.durable)
+        if is_special or has_options or any(r[0] != deduplication.NAMESPACE for r in buffer.rows):
+            return False
+        is_strong, usage = buffer.strong or buffer.rows, self._progress.usage
+        if not (is_strong or buffer.puts):
+            return shared is not None
+        if is_strong and shared is not None and not (shared.strong or shared.rows):
+            return False  # the earlier turns need no majority
+        writes = size_bytes = 0
+        for part in filter(None, (buffer, shared)):
+            writes += len(part.strong) + len(part.rows) + len(part.puts)
+            size_bytes += part.strong_bytes + part.local_bytes + part.result_bytes
+        room_bytes = min(SHARED_BYTES_MAX, usage.bytes_max - usage.total)
+        is_certain = usage.known and not (
+            self._progress.in_doubt or self._plane.group.space.is_limited
+        )
+        return is_certain and writes <= STRONG_WRITES_MAX and size_bytes <= room_bytes
 
     def _dots(self) -> Dots:
         actor, before = self._progress.dots_of_next_turn()

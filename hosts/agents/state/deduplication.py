@@ -1,7 +1,7 @@
 """Deduplicates calls by request ID, so that a repeat gets the first result.
 
 Invariants: an ID, its result and the turn's writes are one strong commit, so every host and every
-later activation sees all of them or none. Turns do not overlap, so the first call has ended before
+later activation sees all of them or none. The first call is committed or has failed before
 a repeat starts. A turn that raised stores nothing, and a repeat runs it again.
 
 The caller releases a generated ID once it has the result, unless an attempt had an unknown outcome
@@ -174,6 +174,7 @@ class StoredResults:
             turn.buffer = self._begin()
         buffer: Any = turn.buffer
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer]))
+        buffer.result_bytes = len(answer)
         heapq.heappush(self._kept, (end_ms, key))
         sizes.total_bytes += len(answer) - sizes.get(key, 0)  # an earlier commit may have failed
         sizes[key] = len(answer)

@@ -25,6 +25,6 @@ async def size_after_turn(state: AgentState) -> int:
 
 def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:
     """In a turn: delete events of a strong log. Its readers must not ask for them again."""
-    buffer, keys = state._writing(log), LogKeys(log, state._keys.prefix)
+    buffer, keys = state._writing_alone(log), LogKeys(log, state._keys.prefix)
     for number in numbers:
         buffer.put(keys.event(STRONG, number), None, WriteSpec("strong"))

@@ -82,8 +82,10 @@ class StateReads:
         else:
             core.refuse_without_majority(key)
             record = await plane.strong.read(core.name, key, plane.left(until))
-        if buffer is not None and key in buffer.strong:
-            return written(buffer.strong[key], self._next_version(key))
+        while buffer is not None:
+            if key in buffer.strong:
+                return written(buffer.strong[key], self._next_version(key))
+            buffer = buffer.earlier
         return strong_view(record)
 
     async def _newest(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
@@ -286,7 +288,8 @@ class StateListing:
         if buffer is None:
             return {}
         rows: dict[str, Any] = {**buffer.strong, **buffer.puts}
-        alive = {key: value is not None for key, value in rows.items()}
+        alive = self._written(buffer.earlier, prefix, after)
+        alive |= {key: value is not None for key, value in rows.items()}
         for key, draft in buffer.drafts.items():
             if draft.copy is not None:
                 alive[key] = not draft.copy.is_empty()

@@ -144,7 +144,7 @@ async def test_a_start_whose_commit_is_refused_does_not_count(monkeypatch):
         await commit(self, turn)
 
     async with supervised(Supervisor({"db": Db}, restarts_max=1)) as cluster:
-        monkeypatch.setattr(Activation, "_commit", refused)
+        monkeypatch.setattr(Activation, "commit", refused)
         assert await ends(cluster, None, 20) == ""
         assert [round(later - at) for at, later in pairwise(SCRIPT.starts)] == [2] * 4
 
