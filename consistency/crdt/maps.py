@@ -59,6 +59,12 @@ class OrMap(Crdt):
     def is_bare(self) -> bool:
         return not self.children
 
+    def only(self, key: str) -> OrMap:
+        """Return a view, which must not be changed, with the whole context but only this key."""
+        view = OrMap(self.context)
+        view.children = {key: self.children[key]} if key in self.children else {}
+        return view
+
     # --- operations -------------------------------------------------------------------------------
 
     @classmethod

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.replica.states import CrdtState, RegisterState
+from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.errors import WrongType
 from quorate.hosts.agents.state.buffer import BY_STATE, TurnBuffer
@@ -57,8 +57,8 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
     deltas: list[Delta] = []
     for key, draft in buffer.drafts.items():
         if again or draft.kind in BY_STATE:
-            state = core.plane.replica.read(core.name, key)
-            draft.draw(state if isinstance(state, CrdtState) else None)
+            if draft.delta is None:
+                draft.draw(core.plane.replica.read(core.name, key))
             if draft.delta is not None:
                 deltas.append(Delta(key, draft.delta, draft.stamp))
         else:

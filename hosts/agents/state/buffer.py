@@ -11,10 +11,11 @@ from typing import Any, Final, NoReturn
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
-from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, SET_ELEMENTS_MAX
+from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, MAP_KEYS_MAX, SET_ELEMENTS_MAX
+from quorate.consistency.crdt.maps import OrMap
 from quorate.consistency.crdt.sets import OrSet, TwoPhaseSet
 from quorate.consistency.replica.local_writes import REMOVALS
-from quorate.consistency.replica.states import CrdtState
+from quorate.consistency.replica.states import CrdtState, KeyState
 from quorate.consistency.store.session import Session
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
@@ -68,7 +69,7 @@ class Dots:
 class Draft:
     """One turn's pending changes to one CRDT."""
 
-    __slots__ = ("_dots", "copy", "delta", "kind", "ops", "stamp")
+    __slots__ = ("_dots", "_fields", "copy", "delta", "kind", "ops", "stamp")
 
     def __init__(self, kind: str, dots: Dots) -> None:
         self.kind = kind
@@ -76,14 +77,15 @@ class Draft:
         self._dots = dots
         self.copy: Crdt | None = None
         """The state with all operations applied, created on demand."""
+        self._fields: dict[str, Crdt] = {}
+        """Until a map has a `copy`: for each changed field, a copy with only that field."""
         self.delta: Crdt | None = None
         self.stamp = 0
 
     def add(self, op: str, args: list[Any], state: CrdtState | None) -> None:
         """Add an operation. On `UsageError`, `LimitExceeded` or `WrongType`, nothing is added."""
         if self.kind in BY_STATE or self.copy is not None:
-            self.draw(state)
-            self._do(op, args)
+            self._do(self._copy_for(args, state), op, args)
         elif not _surely_done(self.kind, op, args):
             tried = crdts.new(self.kind)
             tried.operate(op, args, 1, tried.dots_needed(op, args), 1)
@@ -91,19 +93,35 @@ class Draft:
                 _check_room(state.crdt, len(self.ops))
         self.ops.append((op, args))
 
-    def draw(self, state: CrdtState | None) -> Crdt:
+    def draw(self, state: KeyState | None) -> Crdt:
         """Return the working copy, creating it from `state` if necessary."""
         if self.copy is None:
+            state = state if isinstance(state, CrdtState) else None
             self.copy = crdts.new(self.kind) if state is None else copied(state.crdt)
-            self.stamp = 0 if state is None else state.stamp
-            for op, args in self.ops:
-                self._do(op, args)
+            self.stamp = max(self.stamp, 0 if state is None else state.stamp)
+            if self.delta is not None:
+                self.copy.merge(self.delta)
+            else:
+                for op, args in self.ops:
+                    self._do(self.copy, op, args)
         return self.copy
 
-    def _do(self, op: str, args: list[Any]) -> None:
-        copy, dots = self.copy, self._dots
-        if copy is None:
-            return
+    def _copy_for(self, args: list[Any], state: CrdtState | None) -> Crdt:
+        """Return the smallest working copy to which an operation can be applied."""
+        field = args[0] if args and self.copy is None else None
+        if type(field) is not str or state is None or not isinstance(state.crdt, OrMap):
+            return self.draw(state)
+        if len(state.crdt.children) + len(self._fields) >= MAP_KEYS_MAX:
+            return self.draw(state)  # only the whole map can enforce that limit
+        if field not in self._fields:
+            self._fields[field] = copied(state.crdt.only(field))
+            self.stamp = max(self.stamp, state.stamp)
+        if self.delta is not None:  # or the next delta would claim the dots of other fields
+            self._fields[field].context.join(self.delta.context)
+        return self._fields[field]
+
+    def _do(self, copy: Crdt, op: str, args: list[Any]) -> None:
+        dots = self._dots
         stamp = max(dots.stamp(), self.stamp)
         seq = dots.take(copy.dots_needed(op, args))
         delta = copy.operate(op, args, dots.actor, seq, stamp)

@@ -96,8 +96,7 @@ class StateReads:
                 return written(value, self._next_version(key))
             draft = buffer.drafts.get(key)
             if draft is not None:
-                state = self._plane.replica.read(core.name, key)
-                crdt = draft.draw(state if isinstance(state, CrdtState) else None)
+                crdt = draft.draw(self._plane.replica.read(core.name, key))
                 data = codec.recode(crdt.value())
                 alive = not crdt.is_empty()
                 return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
@@ -291,8 +290,9 @@ class StateListing:
         alive = self._written(buffer.earlier, prefix, after)
         alive |= {key: value is not None for key, value in rows.items()}
         for key, draft in buffer.drafts.items():
-            if draft.copy is not None:
-                alive[key] = not draft.copy.is_empty()
+            if draft.delta is not None:
+                stored = self._progress.plane.replica.read(self._progress.core.name, key)
+                alive[key] = not draft.draw(stored).is_empty()
             else:
                 alive[key] = draft.ops[-1][0] not in ("reset", "clear")
         return {
