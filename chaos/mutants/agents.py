@@ -21,6 +21,8 @@ from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
 from quorate.hosts.agents import components
+from quorate.hosts.agents.activation import activation
+from quorate.hosts.agents.activation.shared_commit import SharedCommit
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
@@ -84,6 +86,19 @@ class UnsettledReminders(Reminders):
         reminder = self._group.machine.reminder(delivery.name, str(delivery.key))
         if reminder is not None:
             await agent.on_reminder(reminder.id, int(reminder.id[1:]))
+
+
+class EarlyReply(SharedCommit):
+    """A turn's reply is sent before its shared commit."""
+
+    def hold(self, turn: Any, ok: bool, value: object) -> None:
+        super().hold(turn, ok, value)
+        turn.message.end(ok, value)
+
+
+def never_hold(*_: object) -> bool:
+    """A turn's messages are sent before the earlier turns are committed."""
+    return False
 
 
 # --- leases ---------------------------------------------------------------------------------------
@@ -267,6 +282,7 @@ FEW: dict[str, Any] = {"calls_per_s": 6.0, "names": 2, "lease_s": 0.8}
 DRIFTING: dict[str, Any] = {**FEW, "drift": 0.024, "kinds": ("pause", "isolate", "kill_leader")}
 
 
+SHARING: dict[str, Any] = {**PAUSES, "share_commits": True, "calls_per_s": 60.0}
 MANY: dict[str, Any] = {"moves_weight": 20}
 
 
@@ -296,6 +312,8 @@ MUTANTS = (
         (components, "Reminders", UnsettledReminders),
         world={"lasting": 0.1},
     ),
+    _mutant("reply-before-commit", (activation, "SharedCommit", EarlyReply), world=SHARING),
+    _mutant("tell-escapes-lost-turn", (Calls, "_hold", never_hold), world=SHARING),
     _mutant("old-cache-served", (components, "Directory", StaleDirectory)),
     _mutant(
         "loser-erases-winner",

@@ -9,6 +9,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.virtual.agents.fenced_register import OutsideRegister
 from quorate.chaos.virtual.agents.history import ActivationStart, FencedOp, Record, TurnRow
+from quorate.chaos.virtual.agents.mix import Mix
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.model.hooks import shared
@@ -75,6 +76,7 @@ class Worker(Agent):
     async def work(self, source: str, number: int, message: int, plan: dict[str, Any]) -> Any:
         """Execute a plan of fenced actions, external effects, writes and messages."""
         turn = self._begins(source, number, message)
+        turn.rests_on = plan.get("rests_on", ())
         for _ in range(plan.get("acts", 0)):
             self._act()
             await asyncio.sleep(plan.get("step_s", 0.0))
@@ -89,7 +91,8 @@ class Worker(Agent):
         if "timer_s" in plan:
             self.timer(self._on_timer, after=plan["timer_s"])
         for target, message_id, relayed in plan.get("relay", ()):
-            self._send(target, message_id, relayed)
+            log = await self.state.get(LOG, default=[], level="linearizable")
+            self._send(target, message_id, {**relayed, "rests_on": log[-1:]})
         if plan.get("raise"):
             raise PlannedError("as planned")
         turn.ended = self.site.queue.now
@@ -161,11 +164,12 @@ class Worker(Agent):
         self.agents.get(target).tell.work(source, number, message, relayed)
 
 
-def worker_at(site: AgentProcess, *, eager: bool) -> type[Worker]:
+def worker_at(site: AgentProcess, mix: Mix) -> type[Worker]:
     """Create the agent class for one process."""
     names = {
         "site": site,
-        "eager": eager,
+        "eager": mix.eager,
+        "share_commits": mix.share_commits,
         "__module__": __name__,
         "__qualname__": Worker.__qualname__,
     }

@@ -134,11 +134,17 @@ def effects_apart(record: Record) -> Iterator[str]:
 
 
 def strong_once(record: Record, witness: Observer) -> Iterator[str]:
-    """Check that acknowledged strong writes appear once, refused ones never, and none twice."""
+    """Check that acknowledged strong writes appear once, refused ones never, and none twice.
+
+    A write must also appear if a turn that read it has sent a message.
+    """
     counts = {life: Counter(map(int, log)) for life, log in witness.logs.items()}
     everywhere: Counter[int] = Counter()
     for one in counts.values():
         everywhere.update(one)
+    for row in record.turns:
+        if not all(everywhere[write] for write in row.rests_on):
+            yield f"message {row.message} of {row.source} rests on the lost write {row.rests_on}"
     for message, times in everywhere.items():
         if times > 1:
             yield f"message {message} was written to strong state {times} times"

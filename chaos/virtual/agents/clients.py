@@ -201,7 +201,10 @@ class Clients:
             (self._rng.choice(self.names), next(self._record.ids), {"strong": False})
             for _ in range(self._rng.randint(1, 3))
         ]
-        self.ask(host, self._rng.choice(self.names), {"relay": [list(row) for row in rows]})
+        name = self._rng.choice(self.names)
+        if self._mix.share_commits:  # the relaying turn then starts before this one is committed
+            self.ask(host, name, {"strong": True})
+        self.ask(host, name, {"relay": [list(row) for row in rows]})
 
     def _whereis(self, host: Machine) -> None:
         name = self._rng.choice(self.names)

@@ -49,6 +49,8 @@ class TurnRow:
     """When its method returned; infinite if it never did."""
     caller_over: bool = False
     """Whether the sending activation was known to be superseded when the message arrived."""
+    rests_on: list[int] | tuple[()] = ()
+    """The last strong write that the sending turn had read, if any."""
 
 
 @dataclass(slots=True)

@@ -34,6 +34,8 @@ class Mix:
     """The share of starts whose `on_start` raises on some hosts."""
     move_s: float
     """The shorter of the timeouts for moves."""
+    share_commits: bool | None
+    """True lets turns with strong writes share commits."""
 
 
 def draw(seed: int, more: Mapping[str, Any]) -> Mix:
@@ -51,6 +53,7 @@ def draw(seed: int, more: Mapping[str, Any]) -> Mix:
         start_s=0.2,
         start_fails=0.06,
         move_s=0.4,
+        share_commits=rng.choice((None, True)),
     )
     known = {field.name for field in fields(Mix)}
     return replace(mix, **{name: value for name, value in more.items() if name in known})

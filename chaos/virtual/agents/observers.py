@@ -142,6 +142,6 @@ class Observer:
 
     def _on_log(self, name: str, life: int, value: Any) -> None:
         former = self.logs.get(life, [])
-        if value[:-1] != former:
+        if value[:-1][: len(former)] != former:
             self._find(f"{name} wrote {value[-3:]} over {former[-3:]}: a strong update is lost")
         self.logs[life] = value

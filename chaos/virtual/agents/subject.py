@@ -98,7 +98,7 @@ class AgentsSubject(Subject):
             register=self.register,
             over=lambda message, epoch: self.watch.was_over(process, message, epoch),
         )
-        agents_of(machine).register(worker_at(site, eager=self.mix.eager))
+        agents_of(machine).register(worker_at(site, self.mix))
 
     def on_killed(self, machine: Machine) -> None:
         self.programs.on_killed(machine)

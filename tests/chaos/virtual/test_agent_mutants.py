@@ -23,6 +23,8 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "commit-unfenced": (8, ("its current epoch is",)),
     "timer-unfenced": (3, ("lease had ended", "had reassigned the agent to")),
     "message-unfenced": (173, ("from superseded sender",)),
+    "reply-before-commit": (0, ("is not in its strong state",)),
+    "tell-escapes-lost-turn": (0, ("rests on the lost write",)),
     "old-cache-served": (0, ("but its state machine has",)),
     "loser-erases-winner": (50, ("ended at",)),
     "reminder-not-settled": (0, ("was written to strong state",)),
