@@ -660,14 +660,15 @@ class Activation:
         """Add a turn's writes to a shared commit, or return False once it can commit alone."""
         buffer, consent = self.state.begin(turn), self.cls.cls.share_commits
         buffer.done = True
-        is_allowed = (not buffer.strong if consent is None else consent) and not turn.marks
+        is_plain = may_share(self, turn.message) and not turn.marks
+        is_allowed = is_plain and (not buffer.strong if consent is None else consent)
         if (pending := self.pending) is not None:
             is_open = is_allowed and self.holds and not pending.sealed.is_set()
             if is_open and self.state.can_share(buffer, pending.buffer):
                 pending.buffer.absorb(buffer)
                 return True
             await pending.enter()
-        if is_allowed and may_share(self, turn.message) and self.state.can_share(buffer, None):
+        if is_allowed and self.state.can_share(buffer, None):
             self.pending = SharedCommit(self, turn)
             self.pending.buffer.absorb(buffer)
         return self.pending is not None

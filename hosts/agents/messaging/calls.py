@@ -297,8 +297,9 @@ class Calls:
             elif not message.ended:
                 send(message.target, message)
 
-        if message.kind == "ask":
+        if message.future is not None:
             gate.sealed.set()
+            message.future.add_done_callback(retrieve_error)  # a lost turn does not await it
         if gate.ended.is_set():
             release()
         else:

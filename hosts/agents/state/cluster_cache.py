@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from quorate.consistency.cache.cache import Cache, MaybeAwaitable
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import Level
+from quorate.core.background_calls import wait_for_earlier_turns
 from quorate.core.errors import UsageError
 from quorate.core.typed import D
 from quorate.hosts.agents.state.progress import Progress
@@ -67,6 +68,7 @@ class AgentCache:
             UsageError: An argument is invalid.
             Unavailable: The value was not available in time.
         """
+        await wait_for_earlier_turns()  # their writes may invalidate the value
         return await self._cache.get_or_compute(
             self._key(key),
             fn,
@@ -99,6 +101,7 @@ class AgentCache:
             UsageError: An argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
+        await wait_for_earlier_turns()
         return await self._cache.get(self._key(key), default, level=level, timeout=timeout)
 
     async def invalidate(self, key: str, *, timeout: float | None = None) -> Applied:

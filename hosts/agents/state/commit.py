@@ -56,7 +56,7 @@ STEPS: Final = ("asked", "strong", "local", "held")
 """The points at which `on_step` is called: before and after the strong part, after the local part,
 and once it is on disk.
 """
-SHARED_BYTES_MAX: Final = 512 * 1024
+SHARED_BYTES_MAX: Final = 256 * 1024
 """The limit for the writes and stored results of the turns that share a commit."""
 
 

@@ -136,7 +136,7 @@ async def test_a_permanent_error_of_a_nested_start_is_permanent():
 
 
 async def test_a_start_whose_commit_is_refused_does_not_count(monkeypatch):
-    commit = Activation._commit
+    commit = Activation.commit
 
     async def refused(self, turn):
         if self.name == "shop/db" and len(SCRIPT.starts) <= 4:
