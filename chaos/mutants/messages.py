@@ -18,7 +18,7 @@ from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.agents.state import commit
+from quorate.hosts.agents.state import agent_state
 from quorate.hosts.agents.state.deduplication import StoredResults
 from quorate.hosts.model.durable_message import target_of
 from quorate.hosts.model.turn import Turn, current_turn
@@ -94,7 +94,9 @@ FEW: dict[str, Any] = {"clerks": 8, "seconds": 3.0}
 _mutant = partial(mutant, "messages")
 
 MUTANTS = (
-    _mutant("request-forgotten-on-moves", (commit, "StoredResults", ForgetfulResults), world=FEW),
+    _mutant(
+        "request-forgotten-on-moves", (agent_state, "StoredResults", ForgetfulResults), world=FEW
+    ),
     _mutant("told-before-the-commit", (calls, "GuaranteedSender", UncommittedSender), world=FEW),
     _mutant(
         "told-and-settled-later", (components, "DurableMessages", NonAtomicMessages), world=FEW

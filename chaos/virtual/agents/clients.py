@@ -198,13 +198,13 @@ class Clients:
     def _relay(self, host: Machine) -> None:
         """Have an agent send messages to other agents during its turn."""
         rows = [
-            (self._rng.choice(self.names), next(self._record.ids), {"strong": False})
+            [self._rng.choice(self.names), next(self._record.ids), {"strong": False}]
             for _ in range(self._rng.randint(1, 3))
         ]
         name = self._rng.choice(self.names)
         if self._mix.share_commits:  # the relaying turn then starts before this one is committed
             self.ask(host, name, {"strong": True})
-        self.ask(host, name, {"relay": [list(row) for row in rows]})
+        self.ask(host, name, {"relay": rows})
 
     def _whereis(self, host: Machine) -> None:
         name = self._rng.choice(self.names)

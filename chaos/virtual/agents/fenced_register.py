@@ -12,6 +12,7 @@ from typing import Any
 
 from quorate.chaos.virtual.agents.history import Effect, Record, TurnRow
 from quorate.chaos.virtual.time import EventQueue, Incarnation
+from quorate.core.tasks import resolve
 
 HOP_S = (0.0005, 0.004)
 LATE_PROBABILITY = 0.05
@@ -37,7 +38,7 @@ class OutsideRegister:
         def arrive() -> None:
             accepted = self._accept(turn, token)
             back = self._rng.uniform(*HOP_S)
-            self._queue.after(back, lambda: incarnation.run(lambda: _give(reply, accepted)))
+            self._queue.after(back, lambda: incarnation.run(lambda: resolve(reply, accepted)))
 
         self._queue.after(delay, arrive)
         return reply
@@ -48,8 +49,3 @@ class OutsideRegister:
         self._highest[turn.name] = token
         self._record.effects.append(Effect(self._queue.now, turn.name, token, turn))
         return True
-
-
-def _give(waiter: Any, value: object) -> None:
-    if not waiter.done():
-        waiter.set_result(value)

@@ -427,7 +427,7 @@ class Activation:
             value, local = self.restored
             self.restored = None
             if local:
-                self.state.import_local(local)
+                self.state.local.load(local)
             if value is not None and "on_restore" in overrides:
                 await self.agent.on_restore(value)
         repair = host.repair_of(self)
@@ -439,8 +439,7 @@ class Activation:
         if "on_activate" in overrides:
             await self._hook(lambda agent: agent.on_activate(), "on_activate", [])
         self.become(LifecycleEvent.STARTED)
-        if not self.brought_up.done():
-            self.brought_up.set_result(None)
+        resolve(self.brought_up)
         host.on_started(self)
 
     async def _hook(self, work: Work, label: str, marks: list[list[Any]]) -> None:
@@ -536,25 +535,22 @@ class Activation:
             self.mailbox.admission().on_finish(ticket_of(message), began, at)
         if self.pending is not None:
             self.pending.hold(turn, ok, value)
-            return
-        if message.timing is not None:  # as `reply` does, without reading the clock again
-            message.timing.add(at - message.came_at, ok)
-        self._end(message, ok, value)
-        if self._still is not None:
-            resolve(self._still)
+        else:
+            self.reply(message, ok, value)
 
     def reply(self, message: Message, ok: bool, value: object) -> None:
-        """Report the outcome of a turn that has waited for a shared commit."""
+        """Report the outcome of an exclusive turn, which ended at `last_active`."""
         if message.timing is not None:
             message.timing.add(self.last_active - message.came_at, ok)
         self._end(message, ok, value)
+        if self._still is not None:
+            resolve(self._still)
 
     def on_commit_ended(self, error: QuorateError | None) -> None:
         """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
         turn, self.pending, self.last_active = self.turn, None, self.host.now()
         if turn is None or turn.closed:
             self.turn = None
-            resolve(self._still)
         elif error is not None and turn.gate is not None:
             self._roll_back(turn)  # now, because `state.local` is undone newest first
             self._stop(turn, error)
@@ -617,10 +613,11 @@ class Activation:
         if self.pending is not None and turn.gate is None:  # it may read only committed state
             await (self.pending.ended.wait() if turn.shared else self.pending.flush())
             await self._wait_for_ownership(turn)
-        once = None
+        request_id = None
         if message.options is not None and "request_id" in message.options and not turn.shared:
-            once = self.state.once(message, () if method is None else method.names)
-            first = await once.first_answer(self.host.now() + COMMIT_TIMEOUT_S)
+            request_id, names = str(message.options["request_id"]), method.names if method else ()
+            until = self.host.now() + COMMIT_TIMEOUT_S
+            first = await self.state.once().find(request_id, message.method, names, until)
             if first is not None:
                 return first.value
         if method is None:
@@ -646,8 +643,8 @@ class Activation:
         turn.in_user_code = False
         if message.origin is None and message.kind == "ask" and not is_simple(value):
             value = isolated_answer(value, f"agent {self.name!r}, {message.method}")
-        if once is not None:
-            once.keep(value, turn)
+        if request_id is not None:
+            self.state.once().keep(request_id, value, turn)
         if turn.buffer is not None or turn.marks:
             is_busy = turn.gate or self.mailbox.queue or message.came_at < self.last_commit.ended_at
             if not (is_busy and await self._share_commit(turn)):

@@ -11,6 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.admission import LineStatistics
@@ -24,7 +25,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.tasks import end_tasks, start_task
+from quorate.core.tasks import end_tasks, resolve, start_task
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.thread_pools import Pools
@@ -419,11 +420,8 @@ class Activations:
         activation.last_active = self.now()
         if "on_passivate" in activation.cls.overrides:
             done = self.context.loop.create_future()
-            activation.post(
-                lambda agent: agent.on_passivate(),
-                label="on_passivate",
-                done=lambda error: None if done.done() else done.set_result(error),
-            )
+            on_end = partial(resolve, done)
+            activation.post(lambda agent: agent.on_passivate(), label="on_passivate", done=on_end)
             if await done is not None:
                 return False
         if not activation.idle or self.live.get(activation.name) is not activation:

@@ -192,7 +192,7 @@ class HealthMonitor:
         self._weighed += 1
         seen.weighed_at = now
         own = [value for key, value in vars(activation.agent).items() if key != "_activation"]
-        local = activation.state.export_local() if hasattr(activation, "state") else {}
+        local = activation.state.local.dump() if hasattr(activation, "state") else {}
         seen.weight_bytes = weigh([*own, local])
 
     # --- checking the state -----------------------------------------------------------------------

@@ -14,10 +14,9 @@ from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.state.deduplication import Answer, Deduplicator, encoded
+from quorate.hosts.agents.state.deduplication import Answer, encoded
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import LifecycleEvent
-from quorate.hosts.model.message import Message
 from quorate.hosts.model.names import anonymous
 from quorate.hosts.model.start_spec import Spec
 from quorate.hosts.model.turn import Turn, current_turn
@@ -43,9 +42,18 @@ class NoState:
             f"self.state.{name}: an agent without a name has no state; start it under a name"
         )
 
-    def once(self, message: Message, names: tuple[str, ...]) -> Deduplicator:
-        """Return a request deduplicator that keeps its results in memory."""
-        return _InMemory(self._answers, message)
+    def once(self) -> NoState:
+        """Return the substitute for `StoredResults`, which keeps the results in memory."""
+        return self
+
+    async def find(self, id_: str, *_: object) -> Answer | None:
+        answer = self._answers.get(id_)
+        return None if answer is None else Answer(decode_value(answer))
+
+    def keep(self, id_: str, value: object, turn: Turn) -> None:
+        self._answers[id_] = encoded(value, turn.message.method)
+        while len(self._answers) > ANSWERS_MAX:
+            del self._answers[next(iter(self._answers))]
 
     def begin(self, turn: Any) -> Any:
         raise UsageError("an agent without a name has no state to commit")
@@ -55,23 +63,6 @@ class NoState:
 
     def statistics(self) -> dict[str, object]:
         return {}
-
-
-class _InMemory:
-    """An in-memory implementation of `Deduplicator`."""
-
-    def __init__(self, answers: dict[str, bytes], message: Message) -> None:
-        self._answers = answers
-        self._id = str((message.options or {})["request_id"])
-
-    async def first_answer(self, until: float) -> Answer | None:
-        found = self._answers.get(self._id)
-        return None if found is None else Answer(decode_value(found))
-
-    def keep(self, value: object, turn: Turn) -> None:
-        self._answers[self._id] = encoded(value, turn.message.method)
-        while len(self._answers) > ANSWERS_MAX:
-            del self._answers[next(iter(self._answers))]
 
 
 class AnonymousAgents:

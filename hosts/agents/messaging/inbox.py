@@ -48,20 +48,16 @@ FORWARD_S: Final = 60.0
 class Peer:
     """A remote host to which replies are sent."""
 
-    __slots__ = ("_host", "_inbox", "program")
+    __slots__ = ("_inbox", "host", "program")
 
     def __init__(self, inbox: Inbox, host: str) -> None:
         self._inbox = inbox
-        self._host = host
+        self.host = host
         self.program = Sender(host)
-
-    @property
-    def host(self) -> str:
-        return self._host
 
     def answer(self, id_: int, ok: bool, value: object, degraded: bool) -> None:
         """See `message.Origin`."""
-        self._inbox.answer(self._host, id_, ok, value, degraded)
+        self._inbox.answer(self.host, id_, ok, value, degraded)
 
 
 class Inbox:

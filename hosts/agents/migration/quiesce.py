@@ -135,7 +135,7 @@ async def checkpoint_of(activation: Activation | None, how: str) -> list[Any]:
     if "on_checkpoint" in activation.cls.overrides:
         value = await activation.agent.on_checkpoint()
     data = codec.encode_value(value)
-    local = codec.encode_value(activation.state.export_local())
+    local = codec.encode_value(activation.state.local.dump())
     if len(data) + len(local) > CHECKPOINT_BYTES_MAX:
         raise LimitExceeded(
             f"agent {activation.name!r}: its checkpoint has {len(data) + len(local)} bytes; the "

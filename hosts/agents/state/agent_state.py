@@ -25,6 +25,7 @@ from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
 from quorate.hosts.agents.state.commit import Committer
+from quorate.hosts.agents.state.deduplication import StoredResults
 from quorate.hosts.agents.state.event_logs import AgentLogs, Turns
 from quorate.hosts.agents.state.host_resources import token_of
 from quorate.hosts.agents.state.memory import AgentMemory, Undo
@@ -65,8 +66,7 @@ class AgentState(PublicApi, TypedKeys):
     """
 
     _quorate_hidden = (
-        "begin can_share close export_local import_local in_doubt once read_crdt read_hidden "
-        "settled used_bytes write_hidden"
+        "begin can_share close in_doubt once read_crdt read_hidden settled used_bytes write_hidden"
     )
 
     name = "state"
@@ -88,7 +88,7 @@ class AgentState(PublicApi, TypedKeys):
         self._plane = progress.plane
         self._settling = settling
         self._committer = Committer(progress, settling, pause)
-        self.once = self._committer.once
+        self._results: StoredResults | None = None
         self._reads = StateReads(progress, settling, parts.reads)
         self._listing = StateListing(progress, parts.listing, self._reads)
         self._logs = AgentLogs(
@@ -478,13 +478,10 @@ class AgentState(PublicApi, TypedKeys):
         """See `Committer.can_share`."""
         return self._committer.can_share(buffer, shared)
 
-    def export_local(self) -> dict[str, Any]:
-        """Return the contents of `local`, for a checkpoint."""
-        return self.local.dump()
-
-    def import_local(self, values: dict[str, Any]) -> None:
-        """Replace the contents of `local` with those from a checkpoint."""
-        self.local.load(values)
+    def once(self) -> StoredResults:
+        """Return the results that the agent stores under request IDs."""
+        self._results = self._results or StoredResults(self._progress, self._settling)
+        return self._results
 
     @property
     def used_bytes(self) -> int:

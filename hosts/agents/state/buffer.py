@@ -198,13 +198,11 @@ class TurnBuffer:
     """The sizes of the values in `strong` that are uploaded before the commit, by key."""
     uploads: tuple[bytes, ...] = ()
     """The references to the new large values of the commit."""
-    notes: dict[tuple[str, str], bytes | None] | None = None
     earlier: TurnBuffer | None = None
     """The uncommitted writes of earlier turns, which this turn reads."""
     commits_alone = False
     """Whether the turn has used versions or event logs, which count on a commit of its own."""
     _dots: Dots | None = None
-    _undo: list[Callable[[], object]] | None = None
 
     def __init__(self, commit: Commit, receipt: TurnReceipt, new_dots: Callable[[], Dots]) -> None:
         self._commit = commit
@@ -214,13 +212,9 @@ class TurnBuffer:
         """Keys include the agent's prefix. None deletes the key."""
         self.puts: dict[str, bytes | None] = {}
         self.drafts: dict[str, Draft] = {}
-
-    @property
-    def undo(self) -> list[Callable[[], object]]:
+        self.notes: dict[tuple[str, str], bytes | None] = {}
+        self.undo: list[Callable[[], object]] = []
         """The callbacks that undo the turn's changes to `state.local`."""
-        if self._undo is None:
-            self._undo = []
-        return self._undo
 
     @property
     def dots(self) -> Dots:
@@ -336,13 +330,10 @@ class TurnBuffer:
             self._admit_strong(key, size_bytes)
             self.strong_bytes += size_bytes
         self.rows = (*others, (namespace, key, value))
-        if self.notes:
-            self.notes.pop((namespace, key), None)
+        self.notes.pop((namespace, key), None)
 
     def add_note(self, namespace: str, key: str, value: bytes | None) -> None:
         """Like `add_row`, but drop the row if it does not fit, so that it never fails a turn."""
-        if self.notes is None:
-            self.notes = {}
         self.notes[namespace, key] = value
 
     def absorb(self, later: TurnBuffer) -> None:
@@ -438,5 +429,5 @@ class TurnBuffer:
         self.rows, self.large = (), None
         self.puts.clear()
         self.drafts.clear()
-        while self._undo:
-            self._undo.pop()()
+        while self.undo:
+            self.undo.pop()()

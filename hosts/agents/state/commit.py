@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from quorate.consistency.replica.local_writes import Update
@@ -40,8 +41,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.state import apply, deduplication, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
-from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX, Dots, Row, TurnBuffer
-from quorate.hosts.agents.state.deduplication import Deduplicator, Request, StoredResults
+from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX, Dots, TurnBuffer
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
@@ -50,37 +50,24 @@ from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.message import Message
 
-STEPS: Final = ("asked", "strong", "local", "held")
-"""The points at which `on_step` is called: before and after the strong part, after the local part,
-and once it is on disk.
-"""
 SHARED_BYTES_MAX: Final = 256 * 1024
 """The limit for the writes and stored results of the turns that share a commit."""
-
-
-def is_message(row: Row) -> bool:
-    """Return whether a row is a message. Messages come last in a commit."""
-    return row[0] == AGENT_MESSAGES
 
 
 class Committer:
     """Commits the turns of one activation. Tests inject faults with `on_step(step)`."""
 
-    __slots__ = (
-        *("_core", "_pause", "_plane", "_progress", "_requests", "_settling"),
-        *("is_sending", "on_step"),
-    )
+    __slots__ = ("_core", "_pause", "_plane", "_progress", "_settling", "is_sending", "on_step")
 
     def __init__(self, progress: Progress, settling: CommitResolver, pause: BackupBarrier) -> None:
         self._progress = progress
         self._settling = settling
-        self._requests: StoredResults | None = None
         self._pause = pause
         self._plane = progress.plane
         self._core = progress.core
         self.on_step: Callable[[str], None] = lambda step: None
+        """Called with "asked", "strong", "local" and "held" (on disk) as a commit proceeds."""
         self.is_sending = False
         """Whether a strong commit is in flight."""
 
@@ -88,12 +75,6 @@ class Committer:
         """Create the buffer for a turn's first write."""
         receipt = TurnReceipt(self._plane.keyring, self._progress.holder.epoch)
         return TurnBuffer(self.commit, receipt, self._dots)
-
-    def once(self, message: Message, names: tuple[str, ...]) -> Deduplicator:
-        """Return the deduplicator for a message with a request ID."""
-        if self._requests is None:
-            self._requests = StoredResults(self._progress, self._settling, self.begin)
-        return Request(self._requests, message, names)
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """Return whether a turn can join the writes in `shared`, or begin a shared commit.
@@ -208,10 +189,7 @@ class Committer:
         for session in buffer.sessions:
             if not session.is_read:
                 await session.ready(plane.left(until))
-            past = session.past
-            if not core.covers(past) and not await plane.notification.until(
-                lambda past=past: core.covers(past), until
-            ):
+            if not await plane.notification.until(partial(core.covers, session.past), until):
                 plane.check()
                 raise StaleReplica(
                     f"agent {self._progress.keys.agent!r}: host {plane.host_id!r} did not catch "
@@ -248,9 +226,7 @@ class Committer:
                 f"agent {holder.name!r}: host {plane.host_id!r} cannot reach a majority, so "
                 "strong writes are not possible; the turn was rolled back"
             )
-        least = 0
-        for session in buffer.sessions:
-            least = max(least, session.past.stamp)
+        least = max(session.past.stamp for session in buffer.sessions) if buffer.sessions else 0
         writes: list[Write] = []
         for key, value in buffer.strong.items():
             state = plane.replica.read(name, key)
@@ -262,7 +238,8 @@ class Committer:
             stamps = {key: stamp for _, key, _, stamp in writes}
             redo = await plan_redo(progress, local, stamps, until)
             writes += ([NAMESPACE, key, data, self._stamp()] for key, data in redo.writes)
-        for ns, key, value in sorted(buffer.rows, key=is_message):
+        # Messages come last in a commit.
+        for ns, key, value in sorted(buffer.rows, key=lambda row: row[0] == AGENT_MESSAGES):
             writes.append([ns, key, value, 0])
         left_s = until - plane.clock.monotonic()
         if left_s <= 0:

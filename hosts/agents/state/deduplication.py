@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.consistency.store.rpc import RELEASE
 from quorate.core import codec
@@ -48,18 +48,6 @@ class Answer(NamedTuple):
     """The result of the first request with this ID."""
 
     value: Any
-
-
-class Deduplicator(Protocol):
-    """Deduplicates one request during its turn."""
-
-    async def first_answer(self, until: float, /) -> Answer | None:
-        """Return the stored result, or None if the request is new."""
-        ...
-
-    def keep(self, value: object, turn: Turn, /) -> None:
-        """Add the result to the turn's commit."""
-        ...
 
 
 def release_name(request_id: str) -> str:
@@ -115,13 +103,9 @@ class _DeleteResults(NamedTuple):
 class StoredResults:
     """The stored results of one activation."""
 
-    __slots__ = ("_begin", "_kept", "_progress", "_settling", "_sizes")
+    __slots__ = ("_kept", "_progress", "_settling", "_sizes")
 
-    def __init__(
-        self, progress: Progress, settling: CommitResolver, begin: Callable[[], TurnBuffer]
-    ) -> None:
-        """`begin()` creates the buffer for a turn's first write."""
-        self._begin = begin
+    def __init__(self, progress: Progress, settling: CommitResolver) -> None:
         self._progress = progress
         self._settling = settling
         self._kept: list[tuple[int, str]] = []
@@ -131,8 +115,10 @@ class StoredResults:
     async def find(
         self, id_: str, method: str, names: Collection[str], until: float
     ) -> Answer | None:
-        """See `Deduplicator.first_answer`. `names`: all names of the method, if it was renamed.
-        Raises `NoQuorum`, `Overloaded`, `UsageError`."""
+        """Return the stored result, or None if the request is new.
+
+        `names` has all names of a renamed method. Raises `NoQuorum`, `Overloaded`, `UsageError`.
+        """
         progress = self._progress
         agent = progress.keys.agent
         if progress.holder.degraded:
@@ -164,15 +150,15 @@ class StoredResults:
             )
         return None
 
-    def keep(self, id_: str, method: str, value: object, kept_s: float, turn: Turn) -> None:
-        """See `Deduplicator.keep`. Raises `UsageError` for an answer that cannot be kept."""
+    def keep(self, id_: str, value: object, turn: Turn) -> None:
+        """Add the result to the turn's commit. Raises `UsageError` if it cannot be stored."""
+        method, options = turn.message.method, turn.message.options or {}
+        kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
         what = f"agent {self._progress.keys.agent!r}, {method}"
         answer = encoded(value, what)
         group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
-        if turn.buffer is None:
-            turn.buffer = self._begin()
-        buffer: Any = turn.buffer
+        buffer: TurnBuffer = cast(Any, turn.activation).state.begin(turn)
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer]))
         buffer.result_bytes = len(answer)
         heapq.heappush(self._kept, (end_ms, key))
@@ -182,26 +168,6 @@ class StoredResults:
 
     def _key(self, id_: str) -> str:
         return blake2b(f"{self._progress.keys.scope}\0{id_}".encode(), digest_size=20).hexdigest()
-
-
-class Request:
-    """See `Deduplicator`."""
-
-    __slots__ = ("_id", "_kept_s", "_method", "_names", "_requests")
-
-    def __init__(self, requests: StoredResults, message: Message, names: Collection[str]) -> None:
-        options = message.options or {}
-        self._requests = requests
-        self._id = str(options["request_id"])
-        self._kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
-        self._method = message.method
-        self._names = names
-
-    async def first_answer(self, until: float) -> Answer | None:
-        return await self._requests.find(self._id, self._method, self._names, until)
-
-    def keep(self, value: object, turn: Turn) -> None:
-        self._requests.keep(self._id, self._method, value, self._kept_s, turn)
 
 
 def encoded(value: object, what: str) -> bytes:
@@ -221,10 +187,7 @@ def encoded(value: object, what: str) -> bytes:
 def _row(data: bytes) -> tuple[int, str, bytes] | None:
     """Decode a row into (expiry time, method, result)."""
     row = read_stamped(data)[1]
-    if row is None:
-        return None
-    end_ms, method, answer = codec.loads(row)
-    return end_ms, method, answer
+    return None if row is None else tuple(codec.loads(row))
 
 
 async def forget_old(group: Group, now_ms: int) -> int:

@@ -9,7 +9,8 @@ logs.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, cast
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.consistency.events.event import (
     STRONG,
@@ -46,17 +47,14 @@ LOGS_MAX: Final = 1000
 LOG_NAME_BYTES_MAX: Final = 128
 
 
-class Turns:
+class Turns(NamedTuple):
     """Gives a log access to the current turn's buffer.
 
     `writing(key)` returns the buffer or raises `UsageError`. `mine()` returns it if it exists.
     """
 
-    def __init__(
-        self, writing: Callable[[str], TurnBuffer], mine: Callable[[], TurnBuffer | None]
-    ) -> None:
-        self.writing = writing
-        self.mine = mine
+    writing: Callable[[str], TurnBuffer]
+    mine: Callable[[], TurnBuffer | None]
 
 
 class _Group:
@@ -99,11 +97,8 @@ class AgentLogStorage(BaseLogStorage):
 
     def peek(self, key: str) -> Any:
         buffer = self.turns.mine()
-        if buffer is not None:
-            found, value = buffer.shown(key)
-            if found:
-                return decoded(value)
-        return decoded(self._progress.core.view(key).value)
+        is_written, value = (False, None) if buffer is None else buffer.shown(key)
+        return decoded(value if is_written else self._progress.core.view(key).value)
 
     async def fetch(self, key: str, level: Any, session: Any, timeout: float | None) -> Any:
         return decoded((await self._view(key, timeout)).value)
@@ -198,14 +193,11 @@ class ActivationStrand:
     async def _tell(self, timeout: float | None) -> None:
         """Register the strand with the log in this turn, unless an earlier turn has done so."""
         strands = await self._storage.elements(self._keys.strands, None, timeout)
+        buffer = self._storage.turns.mine()
         if self.name not in strands:
             await self._storage.add(self._keys.strands, self.name, {"timeout": timeout})
-        elif self._storage.turns.mine() is None or not self._is_new():
+        elif buffer is None or self._keys.strands not in buffer.drafts:
             self._is_announced = True
-
-    def _is_new(self) -> bool:
-        buffer = self._storage.turns.mine()
-        return buffer is not None and self._keys.strands in buffer.drafts
 
     def _next(self) -> int:
         """Return the next number, after the committed events and those of this turn."""
@@ -294,19 +286,15 @@ class StrongRecords:
         return None
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class AgentLogs:
     """The logs of one activation, by name."""
 
-    __slots__ = ("_parts", "_progress", "_reads", "_settling", "_turns")
-
-    def __init__(
-        self, progress: Progress, settling: CommitResolver, reads: StateReads, turns: Turns
-    ) -> None:
-        self._progress = progress
-        self._settling = settling
-        self._reads = reads
-        self._turns = turns
-        self._parts: dict[str, tuple[LogParts, AgentLogStorage]] = {}
+    _progress: Progress
+    _settling: CommitResolver
+    _reads: StateReads
+    _turns: Turns
+    _parts: dict[str, tuple[LogParts, AgentLogStorage]] = field(default_factory=dict)
 
     def open(self, name: str, *, consistency: str, snapshot_every: int) -> EventLog:
         """Open a log by name. Raises `UsageError`, `LimitExceeded`."""

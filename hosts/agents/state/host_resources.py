@@ -85,9 +85,7 @@ class SharedState:
         past = past_of_token(token)
         core = (await self.ready(deadline)).core
         plane = core.plane
-        if not core.covers(past) and not await plane.notification.until(
-            lambda: core.covers(past), deadline
-        ):
+        if not await plane.notification.until(lambda: core.covers(past), deadline):
             plane.check()
             raise StaleReplica(
                 f"host {plane.host_id!r} did not receive the agent's writes from its current host "

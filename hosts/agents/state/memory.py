@@ -36,11 +36,9 @@ class AgentMemory(LocalLayer):
     def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""
         before = self._values.get(key, _MISSING)
-        if before is _MISSING:
-            return False
-        del self._values[key]
-        self._remember(key, before)
-        return True
+        if before is not _MISSING:
+            self._remember(key, before)
+        return super().delete(key)
 
     def clear(self) -> None:
         for key in self.keys():

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypedDict
 
 from quorate.consistency.store import levels
-from quorate.consistency.store.levels import Bounded, ReadLevel, UpdateLevel
+from quorate.consistency.store.levels import ReadLevel, UpdateLevel
 from quorate.consistency.store.options import check_names, check_session
 from quorate.consistency.store.session import Session
 from quorate.core.errors import UsageError
@@ -99,6 +99,4 @@ def read_level(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -
         level = options.get("level")
     if level is None:
         return "linearizable" if own == "strong" and not crdt else "local"
-    if isinstance(level, Bounded) or level in levels.READ_LEVELS:
-        return levels.check_read_level(level, crdt=crdt, what=what)
     return levels.check_read_level(level, crdt=crdt, what=what)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState
+from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.reads import ReadResult, Reads
@@ -180,13 +180,9 @@ class StateReads:
         core = self._core
         state = self._plane.replica.read(core.name, key)
         core.refuse_strong(key, kind)
-        if state is None:
-            return None
-        if isinstance(state, RegisterState):
-            raise WrongType(f"{self._progress.keys.what(key)} is a register, not a {kind}")
-        if state.kind != kind:
-            raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
-        return state
+        if state is None or (isinstance(state, CrdtState) and state.kind == kind):
+            return state
+        raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
 
     def refuse_crdt(self, key: str) -> None:
         """Raises `WrongType` if the key holds a CRDT."""

@@ -28,6 +28,7 @@ from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
+from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import AgentSettings
 from quorate.hosts.model.failures import as_agent_error
@@ -84,8 +85,7 @@ class FakeState:
     def close(self) -> None:
         return None
 
-    def export_local(self) -> dict[str, Any]:
-        return {}
+    local = AgentMemory(lambda: None)
 
     @property
     def used_bytes(self) -> int:
