@@ -13,6 +13,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, Token
+from copy import copy
 from functools import wraps
 from itertools import count
 from random import Random
@@ -20,13 +21,13 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from quorate.core.errors import (
     Overloaded,
+    QuorateError,
     RemovedFromCluster,
     StartFailed,
     Stopped,
     StorageFull,
     Unavailable,
 )
-from quorate.core.output_gate import OutputGate
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
@@ -42,6 +43,34 @@ class BackgroundWork(NamedTuple):
 
     rng: Random
     until: float
+
+
+class OutputGate:
+    """Holds back what a turn sends until the writes that it may have read are committed."""
+
+    error: QuorateError | None = None
+    """Set if the commit has failed. What the gate held back must then not be sent."""
+    has_running_turn = False
+    """Whether a turn runs behind the gate. Unrelated tasks may inherit a turn's context, so a
+    failed gate refuses new writes only for that long."""
+
+    def __init__(self) -> None:
+        self.sealed = asyncio.Event()
+        """Setting it starts the commit, which then takes no more writes."""
+        self.ended = asyncio.Event()
+        self.on_ended: list[Callable[[], object]] = []
+
+    async def flush(self) -> None:
+        """Start the commit now, and wait until it has succeeded or failed."""
+        self.sealed.set()
+        await self.ended.wait()
+
+    async def enter(self) -> None:
+        """Like `flush`, but raise `NotCommitted` if the commit fails."""
+        if self.has_running_turn or not self.ended.is_set():
+            await self.flush()
+            if self.error is not None:
+                raise copy(self.error)
 
 
 _new_work: Final = maker(BackgroundWork)

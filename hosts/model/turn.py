@@ -12,8 +12,8 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from quorate.core.background_calls import OutputGate
 from quorate.core.errors import QuorateError
-from quorate.core.output_gate import OutputGate
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.message import Message
 

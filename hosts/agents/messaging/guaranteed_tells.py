@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec, tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.background_calls import until_answered
+from quorate.core.background_calls import OutputGate, until_answered
 from quorate.core.errors import (
     AgentNotFound,
     NoQuorum,
@@ -35,7 +35,6 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.output_gate import OutputGate
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
