@@ -31,7 +31,7 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "order-not-kept-behind": (2, ("after message",)),
     "flush-left-out": (7, ("after message",)),
     "sent-again": (0, ("definitely failed", "was handled 2 times")),
-    "lease-without-margin": (39, BELIEVES),
+    "lease-without-margin": (170, BELIEVES),
     "lease-counted-from-the-answer": (76, BELIEVES),
     "lease-not-begun-anew": (0, BELIEVES),
     "old-expiry-counts": (46, BELIEVES),
