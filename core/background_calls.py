@@ -2,6 +2,9 @@
 
 Steps, bodies, jobs and handlers mark their context. Only the outermost call of an operation resends
 it, because only that call knows whether the user has set a timeout.
+
+A turn that runs ahead of a commit puts its `OutputGate` in the same place, so the same calls wait
+for that commit, and other callers pay for no second check.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, Token
+from copy import copy
 from functools import wraps
 from itertools import count
 from random import Random
@@ -17,6 +21,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from quorate.core.errors import (
     Overloaded,
+    QuorateError,
     RemovedFromCluster,
     StartFailed,
     Stopped,
@@ -40,8 +45,38 @@ class BackgroundWork(NamedTuple):
     until: float
 
 
+class OutputGate:
+    """Holds back what a turn sends until the writes that it may have read are committed."""
+
+    error: QuorateError | None = None
+    """Set if the commit has failed. What the gate held back must then not be sent."""
+    has_running_turn = False
+    """Whether a turn runs behind the gate. Unrelated tasks may inherit a turn's context, so a
+    failed gate refuses new writes only for that long."""
+
+    def __init__(self) -> None:
+        self.sealed = asyncio.Event()
+        """Setting it starts the commit, which then takes no more writes."""
+        self.ended = asyncio.Event()
+        self.on_ended: list[Callable[[], object]] = []
+
+    async def flush(self) -> None:
+        """Start the commit now, and wait until it has succeeded or failed."""
+        self.sealed.set()
+        await self.ended.wait()
+
+    async def enter(self) -> None:
+        """Like `flush`, but raise `NotCommitted` if the commit fails."""
+        if self.has_running_turn or not self.ended.is_set():
+            await self.flush()
+            if self.error is not None:
+                raise copy(self.error)
+
+
 _new_work: Final = maker(BackgroundWork)
-background: Final = ContextVar[BackgroundWork | None]("quorate_background", default=None)
+background: Final = ContextVar[BackgroundWork | OutputGate | None](
+    "quorate_background", default=None
+)
 
 
 def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
@@ -64,6 +99,12 @@ def end_background(token: Token[Any]) -> None:
         return
 
 
+async def wait_for_earlier_turns() -> None:
+    """Pass the caller's `OutputGate`, if it has one. Raises `NotCommitted`."""
+    if isinstance(gate := background.get(), OutputGate):
+        await gate.enter()
+
+
 async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
     """Await a call. In background work, repeat it while it is refused for overload or space.
 
@@ -75,6 +116,9 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
     began, refusals, token = now(), count(1), background.set(None)
     try:
+        if isinstance(work, OutputGate):
+            await work.enter()
+            return await call(*args, **options)
         while True:
             try:
                 return await call(*args, **options)

@@ -4,6 +4,7 @@ Invariants:
 
 - A message leaves the mailbox only while the host may act for its agents.
 - A turn's changes are committed atomically after its method returns, and before the reply is sent.
+- Waiting turns may share a commit: see `SharedCommit`.
 - Shared turns start in mailbox order, may overlap with later turns, and change nothing.
 - When the activation ends, messages that have not started are returned unchanged.
 """
@@ -11,16 +12,21 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Collection
+from contextvars import Context
+from copy import copy
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from quorate.core.background_calls import OutputGate, background
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
     CircularAsk,
     CorruptStorage,
     Fenced,
+    NotCommitted,
     OutcomeUnknown,
     Partitioned,
     QuorateError,
@@ -61,6 +67,20 @@ LOOP_ENDS_S: Final = 0.5
 TAKES: Final = (Status.STARTING, Status.ACTIVE, Status.MIGRATING)
 """Statuses in which messages are put into the mailbox."""
 OVER: Final = (Status.STOPPING, Status.GONE)
+COMMIT_DELAY_MAX_S: Final = 0.005
+"""A commit collects turns for half as long as the previous one took, up to this limit."""
+
+
+class LastCommit(NamedTuple):
+    """What the next shared commit learns from the previous one."""
+
+    ended_at: float = -math.inf
+    delay_s: float = COMMIT_DELAY_MAX_S
+    callers: int = 0
+    """The asks that it answered, and the messages that were waiting by then."""
+
+
+NO_COMMIT: Final = LastCommit()
 
 
 class ActivationHost(MailboxHost, Protocol):
@@ -126,14 +146,16 @@ class Activation:
     start_counts: bool = False
     """Whether a failure of this activation is the agent's fault, and not the cluster's."""
     turn: Turn | None = None
-    """The exclusive turn that runs now."""
+    """The exclusive turn that runs now, or else the last one that waits for `pending`."""
+    pending: SharedCommit | None = None
+    last_commit: LastCommit = NO_COMMIT
     shared_turns: dict[Turn, asyncio.Task[None]] = field(
         default_factory=dict[Turn, asyncio.Task[None]]
     )
     turns: int = 0
     shared_started: int = 0
     commits: int = 0
-    """The number of turns that committed changes."""
+    """The number of commits."""
     busy_s: float = 0.0
     """The total duration of its turns, including time spent waiting."""
     meter: CpuMeter | None = None
@@ -356,6 +378,9 @@ class Activation:
                 await self._wake
                 self._wake = None
                 continue
+            if self.pending is not None and self.pending.sealed.is_set():
+                await self.pending.flush()
+                continue
             at = now()
             if (at > pace.ask_at or pace.closed) and not entered:
                 await pace.enter(self, at)
@@ -385,6 +410,8 @@ class Activation:
             else:
                 await self._exclusive(message, method, at)
             if self._stop_reason is not None:
+                if self.pending is not None:
+                    await self.pending.flush()
                 host.on_stops_itself(self, self._stop_reason)
                 return
             if self.throttle_s:
@@ -411,7 +438,7 @@ class Activation:
             value, local = self.restored
             self.restored = None
             if local:
-                self.state.import_local(local)
+                self.state.local.load(local)
             if value is not None and "on_restore" in overrides:
                 await self.agent.on_restore(value)
         repair = host.repair_of(self)
@@ -423,8 +450,7 @@ class Activation:
         if "on_activate" in overrides:
             await self._hook(lambda agent: agent.on_activate(), "on_activate", [])
         self.become(LifecycleEvent.STARTED)
-        if not self.brought_up.done():
-            self.brought_up.set_result(None)
+        resolve(self.brought_up)
         host.on_started(self)
 
     async def _hook(self, work: Work, label: str, marks: list[list[Any]]) -> None:
@@ -471,6 +497,10 @@ class Activation:
             turn.until = began + limit_s
         if marks:
             turn.marks = marks
+        if self.pending is not None and may_share(self, message):
+            turn.gate, self.pending.has_running_turn = self.pending, True
+            self.state.begin(turn).earlier = self.pending.buffer
+            background.set(turn.gate)
         running = self.host.running
         running[self] = None
         current_turn.set(turn)
@@ -493,6 +523,10 @@ class Activation:
                 self._break_off(turn, message, error)
                 raise
             ok = False
+        finally:
+            if turn.gate is not None:
+                turn.gate.has_running_turn = False
+                background.set(None)
         if not ok:
             task = asyncio.current_task()
             if turn.stopped is not None and task is not None:
@@ -500,7 +534,7 @@ class Activation:
             label_error(turn, value)
             self._roll_back(turn)
         turn.close()
-        self.turn = None
+        self.turn = self.pending and turn
         running.pop(self, None)
         current_turn.set(None)
         self.turns += 1
@@ -510,11 +544,27 @@ class Activation:
         self.busy_s += at - began
         if self.mailbox.backlog or pace.is_saturated:
             self.mailbox.admission().on_finish(ticket_of(message), began, at)
+        if self.pending is not None:
+            self.pending.hold(turn, ok, value)
+        else:
+            self.reply(message, ok, value)
+
+    def reply(self, message: Message, ok: bool, value: object) -> None:
+        """Report the outcome of an exclusive turn, which ended at `last_active`."""
         if message.timing is not None:
-            message.timing.add(at - message.came_at, ok)
+            message.timing.add(self.last_active - message.came_at, ok)
         self._end(message, ok, value)
         if self._still is not None:
             resolve(self._still)
+
+    def on_commit_ended(self, error: QuorateError | None) -> None:
+        """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
+        turn, self.pending, self.last_active = self.turn, None, self.host.now()
+        if turn is None or turn.closed:
+            self.turn = None
+        elif error is not None and turn.gate is not None:
+            self._roll_back(turn)  # now, because `state.local` is undone newest first
+            self._stop(turn, error)
 
     def _break_off(self, turn: Turn, message: Message, error: BaseException) -> None:
         """Clean up a turn whose task is ending."""
@@ -523,7 +573,7 @@ class Activation:
             return  # the loop is closed, so there is nobody to notify
         self._roll_back(turn)
         turn.close()
-        self.turn = None
+        self.turn = self.pending and turn
         if self.status in OVER:
             self._end(message, False, label_error(turn, self._cut_short(turn)))
         else:
@@ -571,10 +621,14 @@ class Activation:
 
     async def _run(self, turn: Turn, message: Message, method: Method | None) -> Any:
         """Run the method, commit its writes, and return its result."""
-        once = None
+        if self.pending is not None and turn.gate is None:  # it may read only committed state
+            await (self.pending.ended.wait() if turn.shared else self.pending.flush())
+            await self._wait_for_ownership(turn)
+        request_id = None
         if message.options is not None and "request_id" in message.options and not turn.shared:
-            once = self.state.once(message, () if method is None else method.names)
-            first = await once.first_answer(self.host.now() + COMMIT_TIMEOUT_S)
+            request_id, names = str(message.options["request_id"]), method.names if method else ()
+            until = self.host.now() + COMMIT_TIMEOUT_S
+            first = await self.state.once().find(request_id, message.method, names, until)
             if first is not None:
                 return first.value
         if method is None:
@@ -600,13 +654,32 @@ class Activation:
         turn.in_user_code = False
         if message.origin is None and message.kind == "ask" and not is_simple(value):
             value = isolated_answer(value, f"agent {self.name!r}, {message.method}")
-        if once is not None:
-            once.keep(value, turn)
+        if request_id is not None:
+            self.state.once().keep(request_id, value, turn)
         if turn.buffer is not None or turn.marks:
-            await self._commit(turn)
+            is_busy = turn.gate or self.mailbox.queue or message.came_at < self.last_commit.ended_at
+            if not (is_busy and await self._share_commit(turn)):
+                await self.commit(turn)
         elif not self.holds:  # another activation may have made the result stale
             await self._wait_for_ownership(turn)
         return value
+
+    async def _share_commit(self, turn: Turn) -> bool:
+        """Add a turn's writes to a shared commit, or return False once it can commit alone."""
+        buffer, consent = self.state.begin(turn), self.cls.cls.share_commits
+        buffer.done = True
+        is_plain = may_share(self, turn.message) and not turn.marks
+        is_allowed = is_plain and (not buffer.strong if consent is None else consent)
+        if (pending := self.pending) is not None:
+            is_open = is_allowed and self.holds and not pending.sealed.is_set()
+            if is_open and self.state.can_share(buffer, pending.buffer):
+                pending.buffer.absorb(buffer)
+                return True
+            await pending.enter()
+        if is_allowed and self.state.can_share(buffer, None):
+            self.pending = SharedCommit(self, turn)
+            self.pending.buffer.absorb(buffer)
+        return self.pending is not None
 
     async def _wait_for_ownership(self, turn: Turn) -> float:
         """Wait until no other host can be running the agent. Returns the commit's deadline."""
@@ -621,7 +694,8 @@ class Activation:
             )
         return until
 
-    async def _commit(self, turn: Turn) -> None:
+    async def commit(self, turn: Turn, latest: float = math.inf) -> None:
+        """Commit the writes of a turn, by the monotonic time `latest` at most."""
         if self.read_only:
             raise Partitioned(
                 f"agent {self.name!r} is read-only while its host {self.host_id!r} cannot reach a "
@@ -630,7 +704,7 @@ class Activation:
         until = await self._wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.committing = True
-        await buffer.commit(until, turn.marks)
+        await buffer.commit(until if until < latest else latest, turn.marks)
         turn.committing = False
         self.commits += 1
 
@@ -757,10 +831,15 @@ class Activation:
             text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
+    def exclusive_turns(self) -> tuple[Turn | None, ...]:
+        """Return `turn` and the turns that wait for a shared commit."""
+        return self.turn, *(self.pending.outcomes if self.pending else ())
+
     def turn_of(self, message: Message) -> Turn | None:
         """Return the turn that is handling a message, if any."""
-        if self.turn is not None and self.turn.message is message:
-            return self.turn
+        for turn in self.exclusive_turns():
+            if turn is not None and turn.message is message:
+                return turn
         return message.shared_turn if message.shared_turn in self.shared_turns else None
 
     def stop_after_turn(self, reason: str) -> None:
@@ -817,6 +896,9 @@ class Activation:
         """End the activation immediately, without hooks. Returns the messages not yet started."""
         if happening is not None and self.status is not Status.GONE:
             self.become(happening)
+        if self.pending is not None:
+            self.pending.task.cancel()
+            self.pending.end(self._cut_short(self.pending.turn))
         if self._pump is not None and self._pump is not asyncio.current_task():
             self._pump.cancel()
             turn = self.turn
@@ -843,7 +925,8 @@ class Activation:
 
     def tasks(self) -> list[asyncio.Task[None]]:
         """Return the activation's tasks, which may have finished."""
-        return [task for task in (self._pump, *self.shared_turns.values()) if task is not None]
+        tasks = self._pump, self.pending and self.pending.task, *self.shared_turns.values()
+        return [task for task in tasks if task is not None]
 
     def describe(self) -> dict[str, Any]:
         """Return the status and statistics as plain values."""
@@ -865,6 +948,99 @@ class Activation:
             "degraded": self.degraded,
             "paused": self.paused,
         }
+
+
+def may_share(activation: Activation, message: Message) -> bool:
+    """Return whether a message is an ordinary call, whose turn may overlap with a commit."""
+    method, options = activation.cls.methods.get(message.method), message.options or {}
+    if message.work is not None or method is None or method.durable is not None:
+        return False
+    pending = activation.pending
+    is_repeat = pending is not None and options.get("request_id", "") in pending.request_ids
+    return not (is_repeat or STREAM in options or RESENT in options or activation.degraded)
+
+
+class SharedCommit(OutputGate):
+    """The merged writes of turns that have ended, and the outcomes that wait for them.
+
+    A turn with only plain writes adds them to the activation's shared commit, and the next turn
+    starts at once and reads them. There is one such commit at a time, and no turn starts while it
+    is in flight.
+
+    Invariants: no outcome or message leaves before everything that its turn could have read is
+    committed. A turn that could make the commit fail does not join it. If it fails nevertheless, so
+    do its turns and the turn that runs behind it.
+    """
+
+    def __init__(self, activation: Activation, first: Turn) -> None:
+        super().__init__()
+        self._activation = activation
+        self.turn = Turn(activation, first.message, first.started_at, shared=False)
+        """Stands for all the turns in the commit."""
+        self.buffer = activation.state.begin(self.turn)
+        self.outcomes: dict[Turn, tuple[bool, object]] = {}
+        self.request_ids: set[str | None] = set()
+        loop, last = activation.host.context.loop, activation.last_commit
+        is_busy = activation.host.now() < last.ended_at + last.delay_s
+        self._callers = last.callers if is_busy else 0
+        self._timer = loop.call_later(last.delay_s, self.sealed.set)
+        self.task = start_task(loop, self._commit(), context=Context())
+
+    def hold(self, turn: Turn, ok: bool, value: object) -> None:
+        """Keep the outcome of a turn until the commit has ended."""
+        turn.committing = True
+        self.outcomes[turn] = ok, value
+        self.request_ids.add((turn.message.options or {}).get("request_id"))
+        if turn.message.deadline > self.turn.message.deadline:
+            self.turn.message = turn.message  # one caller's short timeout must not fail the others
+        self.turn.until = max(self.turn.until, turn.until or math.inf)
+        # Callers that were just answered often call again. Without a short wait for them, they
+        # would split into two halves, each of which waits for the other's commit.
+        if not self._activation.queue and len(self.outcomes) >= self._callers:
+            self.sealed.set()
+
+    async def _commit(self) -> None:
+        await self.sealed.wait()
+        activation, now = self._activation, self._activation.host.now
+        began = now()
+        try:
+            await activation.commit(self.turn, self.turn.until)
+        except Exception as error:
+            self.end(as_agent_error(error))
+        else:
+            asks = sum(turn.message.kind == "ask" for turn in self.outcomes)
+            delay_s = min((now() - began) / 2, COMMIT_DELAY_MAX_S)
+            activation.last_commit = LastCommit(now(), delay_s, asks + len(activation.queue))
+            self.end(None)
+
+    def end(self, error: QuorateError | None) -> None:
+        """Release the messages and the outcomes, or fail them if the commit has an error."""
+        if self.ended.is_set():
+            return
+        activation = self._activation
+        self._timer.cancel()
+        self.ended.set()
+        if error is None:
+            self.buffer.undo.clear()
+        else:
+            text = f"the turn was rolled back, because an earlier turn's commit failed ({error})"
+            self.error = NotCommitted(f"agent {activation.name!r}: {text}")
+        activation.on_commit_ended(copy(self.error))
+        self.buffer.rollback()  # the running turn now reads the stored values
+        for release in self.on_ended:
+            release()
+        for turn, (ok, value) in self.outcomes.items():
+            buffer: Any = turn.buffer
+            if error is not None:
+                has_writes = ok and (buffer.puts or buffer.strong or buffer.rows)
+                turn.stopped = copy(error if has_writes else self.error)
+                activation.reply(turn.message, False, label_error(turn, turn.stopped))
+                continue
+            if ok:
+                own = {"asked": buffer.receipt.asked, "level": buffer.weakest or "strong"}
+                buffer.receipt.__dict__.update(vars(self.buffer.receipt), **own)
+            activation.reply(turn.message, ok, value)
+        self.outcomes, self.on_ended = {}, []  # they refer back to this object
 
 
 def _never() -> bool:

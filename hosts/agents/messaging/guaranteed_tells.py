@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec, tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.background_calls import until_answered
+from quorate.core.background_calls import OutputGate, until_answered
 from quorate.core.errors import (
     AgentNotFound,
     NoQuorum,
@@ -224,6 +224,7 @@ class _PendingTell(NamedTuple):
     options: dict[str, Any]
     sender: str
     retry: Retry
+    gate: OutputGate | None = None
     sent_at: float = 0.0
 
 
@@ -288,7 +289,9 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        self._put(_PendingTell(target, method, body, sent, sender, retry))
+        if gate := turn and turn.gate:
+            gate.sealed.set()  # the turn must not join a commit that could drop this message
+        self._put(_PendingTell(target, method, body, sent, sender, retry, gate=gate))
 
     # --- with the turn's commit -------------------------------------------------------------------
 
@@ -378,7 +381,10 @@ class GuaranteedSender:
         tracing.clear()  # each message has its own trace context
         line = self._lines[key]
         while line:
-            await self._until_acknowledged(line[0])
+            if gate := line[0].gate:
+                await gate.flush()
+            if not (gate and gate.error):
+                await self._until_acknowledged(line[0])
             self._waiting_bytes -= len(line.popleft().body) + MESSAGE_BYTES
             self._waiting -= 1
         del self._lines[key]

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol, cast
 
+from quorate.core.background_calls import OutputGate
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.histogram import Histogram
@@ -63,6 +64,7 @@ class OutgoingMessage(Message):
         "asked_at",
         "bucket",
         "caller",
+        "gate",
         "known",
         "peer",
         "route",
@@ -85,6 +87,8 @@ class OutgoingMessage(Message):
         """The route that it took, until it is known to have arrived."""
         self.turn: Turn | None = None
         """The turn that waits for it."""
+        self.gate: OutputGate | None = None
+        """The commit that must succeed before it is sent."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None

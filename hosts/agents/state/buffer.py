@@ -11,10 +11,11 @@ from typing import Any, Final, NoReturn
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
-from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, SET_ELEMENTS_MAX
+from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, MAP_KEYS_MAX, SET_ELEMENTS_MAX
+from quorate.consistency.crdt.maps import OrMap
 from quorate.consistency.crdt.sets import OrSet, TwoPhaseSet
 from quorate.consistency.replica.local_writes import REMOVALS
-from quorate.consistency.replica.states import CrdtState
+from quorate.consistency.replica.states import CrdtState, KeyState
 from quorate.consistency.store.session import Session
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
@@ -68,7 +69,7 @@ class Dots:
 class Draft:
     """One turn's pending changes to one CRDT."""
 
-    __slots__ = ("_dots", "copy", "delta", "kind", "ops", "stamp")
+    __slots__ = ("_dots", "_fields", "copy", "delta", "kind", "ops", "stamp")
 
     def __init__(self, kind: str, dots: Dots) -> None:
         self.kind = kind
@@ -76,14 +77,15 @@ class Draft:
         self._dots = dots
         self.copy: Crdt | None = None
         """The state with all operations applied, created on demand."""
+        self._fields: dict[str, Crdt] = {}
+        """Until a map has a `copy`: for each changed field, a copy with only that field."""
         self.delta: Crdt | None = None
         self.stamp = 0
 
     def add(self, op: str, args: list[Any], state: CrdtState | None) -> None:
         """Add an operation. On `UsageError`, `LimitExceeded` or `WrongType`, nothing is added."""
         if self.kind in BY_STATE or self.copy is not None:
-            self.draw(state)
-            self._do(op, args)
+            self._do(self._copy_for(args, state), op, args)
         elif not _surely_done(self.kind, op, args):
             tried = crdts.new(self.kind)
             tried.operate(op, args, 1, tried.dots_needed(op, args), 1)
@@ -91,19 +93,35 @@ class Draft:
                 _check_room(state.crdt, len(self.ops))
         self.ops.append((op, args))
 
-    def draw(self, state: CrdtState | None) -> Crdt:
+    def draw(self, state: KeyState | None) -> Crdt:
         """Return the working copy, creating it from `state` if necessary."""
         if self.copy is None:
+            state = state if isinstance(state, CrdtState) else None
             self.copy = crdts.new(self.kind) if state is None else copied(state.crdt)
-            self.stamp = 0 if state is None else state.stamp
-            for op, args in self.ops:
-                self._do(op, args)
+            self.stamp = max(self.stamp, 0 if state is None else state.stamp)
+            if self.delta is not None:
+                self.copy.merge(self.delta)
+            else:
+                for op, args in self.ops:
+                    self._do(self.copy, op, args)
         return self.copy
 
-    def _do(self, op: str, args: list[Any]) -> None:
-        copy, dots = self.copy, self._dots
-        if copy is None:
-            return
+    def _copy_for(self, args: list[Any], state: CrdtState | None) -> Crdt:
+        """Return the smallest working copy to which an operation can be applied."""
+        field = args[0] if args and self.copy is None else None
+        if type(field) is not str or state is None or not isinstance(state.crdt, OrMap):
+            return self.draw(state)
+        if len(state.crdt.children) + len(self._fields) >= MAP_KEYS_MAX:
+            return self.draw(state)  # only the whole map can enforce that limit
+        if field not in self._fields:
+            self._fields[field] = copied(state.crdt.only(field))
+            self.stamp = max(self.stamp, state.stamp)
+        if self.delta is not None:  # or the next delta would claim the dots of other fields
+            self._fields[field].context.join(self.delta.context)
+        return self._fields[field]
+
+    def _do(self, copy: Crdt, op: str, args: list[Any]) -> None:
+        dots = self._dots
         stamp = max(dots.stamp(), self.stamp)
         seq = dots.take(copy.dots_needed(op, args))
         delta = copy.operate(op, args, dots.actor, seq, stamp)
@@ -165,6 +183,8 @@ class TurnBuffer:
     local_bytes = 0
     op_bytes = 0
     """The size charged for CRDT operations."""
+    result_bytes = 0
+    """The size of the results that are stored under request IDs."""
     wait_for = 1
     durable = False
     """Whether a local update must be on disk before the reply is sent."""
@@ -178,9 +198,11 @@ class TurnBuffer:
     """The sizes of the values in `strong` that are uploaded before the commit, by key."""
     uploads: tuple[bytes, ...] = ()
     """The references to the new large values of the commit."""
-    notes: dict[tuple[str, str], bytes | None] | None = None
+    earlier: TurnBuffer | None = None
+    """The uncommitted writes of earlier turns, which this turn reads."""
+    commits_alone = False
+    """Whether the turn has used versions or event logs, which count on a commit of its own."""
     _dots: Dots | None = None
-    _undo: list[Callable[[], object]] | None = None
 
     def __init__(self, commit: Commit, receipt: TurnReceipt, new_dots: Callable[[], Dots]) -> None:
         self._commit = commit
@@ -190,13 +212,9 @@ class TurnBuffer:
         """Keys include the agent's prefix. None deletes the key."""
         self.puts: dict[str, bytes | None] = {}
         self.drafts: dict[str, Draft] = {}
-
-    @property
-    def undo(self) -> list[Callable[[], object]]:
+        self.notes: dict[tuple[str, str], bytes | None] = {}
+        self.undo: list[Callable[[], object]] = []
         """The callbacks that undo the turn's changes to `state.local`."""
-        if self._undo is None:
-            self._undo = []
-        return self._undo
 
     @property
     def dots(self) -> Dots:
@@ -312,14 +330,25 @@ class TurnBuffer:
             self._admit_strong(key, size_bytes)
             self.strong_bytes += size_bytes
         self.rows = (*others, (namespace, key, value))
-        if self.notes:
-            self.notes.pop((namespace, key), None)
+        self.notes.pop((namespace, key), None)
 
     def add_note(self, namespace: str, key: str, value: bytes | None) -> None:
         """Like `add_row`, but drop the row if it does not fit, so that it never fails a turn."""
-        if self.notes is None:
-            self.notes = {}
         self.notes[namespace, key] = value
+
+    def absorb(self, later: TurnBuffer) -> None:
+        """Add the writes of a later turn, for which `Committer.can_share` is true."""
+        for level in filter(None, (later.weakest, later.receipt.asked)):
+            self._asked(WriteSpec(level, durable=later.durable))  # pyright: ignore[reportArgumentType]
+        for key in later.strong:
+            self.puts.pop(key, None)
+        self.strong |= later.strong
+        self.puts |= later.puts
+        self.rows += later.rows
+        self.strong_bytes += later.strong_bytes
+        self.local_bytes += later.local_bytes
+        self.result_bytes += later.result_bytes
+        self.undo.extend(later.undo)
 
     def _admit_notes(self, notes: dict[tuple[str, str], bytes | None]) -> None:
         room_bytes = STRONG_BYTES_MAX - self.strong_bytes
@@ -377,7 +406,7 @@ class TurnBuffer:
             return True, self.puts[key]
         if key in self.strong:
             return True, self.strong[key]
-        return False, None
+        return (False, None) if self.earlier is None else self.earlier.shown(key)
 
     # --- commit and rollback ----------------------------------------------------------------------
 
@@ -400,5 +429,5 @@ class TurnBuffer:
         self.rows, self.large = (), None
         self.puts.clear()
         self.drafts.clear()
-        while self._undo:
-            self._undo.pop()()
+        while self.undo:
+            self.undo.pop()()

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from quorate.consistency.replica.states import GROUP, CrdtState, RegisterState
+from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.reads import ReadResult, Reads
@@ -82,8 +82,10 @@ class StateReads:
         else:
             core.refuse_without_majority(key)
             record = await plane.strong.read(core.name, key, plane.left(until))
-        if buffer is not None and key in buffer.strong:
-            return written(buffer.strong[key], self._next_version(key))
+        while buffer is not None:
+            if key in buffer.strong:
+                return written(buffer.strong[key], self._next_version(key))
+            buffer = buffer.earlier
         return strong_view(record)
 
     async def _newest(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
@@ -94,8 +96,7 @@ class StateReads:
                 return written(value, self._next_version(key))
             draft = buffer.drafts.get(key)
             if draft is not None:
-                state = self._plane.replica.read(core.name, key)
-                crdt = draft.draw(state if isinstance(state, CrdtState) else None)
+                crdt = draft.draw(self._plane.replica.read(core.name, key))
                 data = codec.recode(crdt.value())
                 alive = not crdt.is_empty()
                 return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
@@ -179,13 +180,9 @@ class StateReads:
         core = self._core
         state = self._plane.replica.read(core.name, key)
         core.refuse_strong(key, kind)
-        if state is None:
-            return None
-        if isinstance(state, RegisterState):
-            raise WrongType(f"{self._progress.keys.what(key)} is a register, not a {kind}")
-        if state.kind != kind:
-            raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
-        return state
+        if state is None or (isinstance(state, CrdtState) and state.kind == kind):
+            return state
+        raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
 
     def refuse_crdt(self, key: str) -> None:
         """Raises `WrongType` if the key holds a CRDT."""
@@ -286,10 +283,12 @@ class StateListing:
         if buffer is None:
             return {}
         rows: dict[str, Any] = {**buffer.strong, **buffer.puts}
-        alive = {key: value is not None for key, value in rows.items()}
+        alive = self._written(buffer.earlier, prefix, after)
+        alive |= {key: value is not None for key, value in rows.items()}
         for key, draft in buffer.drafts.items():
-            if draft.copy is not None:
-                alive[key] = not draft.copy.is_empty()
+            if draft.delta is not None:
+                stored = self._progress.plane.replica.read(self._progress.core.name, key)
+                alive[key] = not draft.draw(stored).is_empty()
             else:
                 alive[key] = draft.ops[-1][0] not in ("reset", "clear")
         return {
