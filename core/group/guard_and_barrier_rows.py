@@ -146,9 +146,9 @@ class Rows:
         kv = KV(self._transport, self._namespace)
         return bool((await kv.delete_prefix(self.prefix, timeout=timeout)).deleted)
 
-    async def timer(self, seconds: float) -> int:
+    async def timer(self, seconds: float, lease: int = 0) -> int:
         """Grant a lease that is never renewed and lasts at least `seconds` from this call."""
-        lease = self._transport.new_id()
+        lease = lease or self._transport.new_id()
         command = commands.lease_grant(ceil(seconds * 1000), lease)
         _, _, answer = await self._transport.propose(command, 32, None)
         results.raise_for(answer, self.what)

@@ -78,11 +78,16 @@ class GuardState(ABC):
         kept: Options = found[OPTIONS].fields[0] if OPTIONS in found else self._named
         return kept | self._unsent
 
-    async def _read(self) -> dict[str, Row]:
-        """Read the current rows, after writing any options that were set in this process."""
+    async def _read(self, *, may_create: bool = True) -> dict[str, Row]:
+        """Read the current rows, after writing any options that were set in this process.
+
+        Without `may_create`, the caller writes the options of a guard that has no rows.
+        """
         while True:
             found = await self.rows.read()
             await self._deadlines.refresh()
+            if not (found or may_create):
+                return found
             row, wanted, unsent = found.get(OPTIONS), self._options(found), self._unsent
             if wanted == ({} if row is None else row.fields[0]):
                 self._unsent = {}

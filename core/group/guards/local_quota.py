@@ -82,6 +82,8 @@ class LocalQuota(GuardState):
         self._trip_s = 0.0
         self._is_stopping = False
         self._in_line = False
+        self._is_new = False
+        """Whether the group lacks the options, which are then written with the first slice."""
         self._place = ""
         self.last_error = ""
         """The error of the last failed request to the group, or ""."""
@@ -256,14 +258,14 @@ class LocalQuota(GuardState):
             await self._write(f"{self._transport.new_id():x}", debt, 0.0)
             self._debt = max(0, self._debt - debt)  # `delete` may have cleared it
 
-    async def _read_room(self, part: str) -> int:
+    async def _read_room(self, part: str, *, may_create: bool = True) -> int:
         """Return the amount available to this row, and reject callers over the whole limit."""
-        found = await self._read()
+        found = await self._read(may_create=may_create)
         options = self._options(found)
         if "amount" not in options:
             raise UsageError(f"{self.rows.what} has no amount yet: set one, as in limit(name, 100)")
         self._amount, self._per_s = round(options["amount"] * PARTS), options.get("per", PER_S)
-        found.pop(OPTIONS, None)
+        self._is_new = found.pop(OPTIONS, None) is None
         self._ledger.on_read(found, self._now(), self._deadlines.local)
         overdue = self._ledger.overdue[:REVOKES_AT_ONCE]
         for lease in overdue:
@@ -279,7 +281,10 @@ class LocalQuota(GuardState):
     async def _fetch(self) -> None:
         """Make one attempt to get a slice."""
         part = f"{self._transport.new_id():x}"
-        room = await self._read_room(part)
+        # If no slice follows, because a caller asks for too much, the options are written alone.
+        amount = self._options({}).get("amount", 0) * PARTS
+        fits = all(taker.size <= amount for taker in self._takers.values())
+        room = await self._read_room(part, may_create=not fits)
         self._refuse_beyond(room)
         if (first := self._serve()) is None:
             return
@@ -340,9 +345,18 @@ class LocalQuota(GuardState):
         await self._deadlines.refresh()
         until, ttl_s = self._now() + open_s, ledger.ttl_s(self._per_s, open_s)
         deadline_ms = self._deadlines.after(ttl_s + ledger.LAG_MAX_S)
-        own = Slice(part, await self.rows.timer(ttl_s), ttl_s, size, size, until, 0, deadline_ms)
+        own = Slice(part, self._transport.new_id(), ttl_s, size, size, until, 0, deadline_ms)
+        # Commands that are sent together share a commit.
+        writes = [self.rows.timer(ttl_s, own.lease), self._put(own, size)]
+        if self._is_new and self.has_options:
+            put = self.rows.put(OPTIONS, self._options({}))
+            writes.append(self.rows.write(put, given=[self.rows.same(OPTIONS, None)]))
         try:
-            await self._put(own, size)
+            for outcome in await asyncio.gather(*writes, return_exceptions=True):
+                if isinstance(outcome, LeaseExpired):  # the row may have overtaken its lease
+                    await self._put(own, size)
+                elif isinstance(outcome, BaseException):
+                    raise outcome
         except QuorateError:
             self._leases.undoing.soon(commands.lease_revoke(own.lease))
             raise
