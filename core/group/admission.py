@@ -25,7 +25,7 @@ def flow_of(command: tuple[Any, ...]) -> Hashable:
         return flow_of(command[-1])
     if op == ops.TXN and not (command[2] or command[3]):
         return None
-    if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET, ops.DELETE, ops.DELETE_PREFIX):
+    if op in ops.KEY_WRITES or op == ops.PUT_STAMPED:
         scope = scope_of(command)
         # A put adds a message to one topic. The other commands of all topics keep one order.
         return TOPICS if op != ops.PUT and scope.startswith("\0") else scope

@@ -129,6 +129,8 @@ class Group:
         self.space = self.submitter.proposer.space
         self.versions = CommandVersions(self)
         self.once = HostIdempotentProposer(self, self.versions)
+        self.waiting_updates: dict[Any, list[Any]] = {}
+        """The calls that wait for each key: see `shared_updates.py`."""
         self.large = HostLargeValues(self)
         self.reads = Reads(
             driver=self,
@@ -159,6 +161,10 @@ class Group:
     def new_id(self) -> int:
         """Return a random ID for a session or a lease."""
         return self.rng.getrandbits(ID_BITS) or 1
+
+    def may_use(self, version: int) -> bool:
+        """Return whether commands of this version may be proposed."""
+        return self.versions.may_use(version)
 
     def bind(self, driver: GroupDriver) -> None:
         """Use `driver` from now on."""

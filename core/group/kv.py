@@ -13,7 +13,7 @@ from typing import Any, Literal, overload
 from quorate.core import codec, typed
 from quorate.core.background_calls import background, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
-from quorate.core.group import large_values
+from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
 from quorate.core.group.id_sequences import Numbers
 from quorate.core.group.idempotency import WriteKeywords
@@ -30,7 +30,7 @@ from quorate.core.group.kv_results import (
 from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.mirror import Followed, follow
 from quorate.core.group.namespaces import check_namespace, is_reserved
-from quorate.core.group.read_modify_write import change
+from quorate.core.group.read_modify_write import Target, change, modified
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
@@ -408,7 +408,8 @@ class KV:
         """Atomically replace a key's value with `fn(value)`.
 
         The update starts again if another writer changes the key first, so `fn` can be called
-        several times. An exception from `fn` propagates to the caller.
+        several times. An exception from `fn` propagates to the caller. Calls of one process that
+        wait for the same key share one write, unless they have `request_id` or `retry`.
 
         Args:
             key: The key to update.
@@ -429,10 +430,12 @@ class KV:
             NotCommitted: Other writers kept changing the key until the deadline.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
-        key, kind = check_text(key), typed.check_type(type)
-        done = await change(
-            self._group, self._ns, key, fn, default, timeout, request_id, retry, ttl, kind
-        )
+        target = self._target(key, ttl)
+        modify = partial(modified, fn, default, typed.check_type(type), key)
+        if request_id is None and retry is None:
+            done = await shared_updates.update(self._group, target, modify, timeout)
+        else:
+            done = await change(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
 
     @resends_refusals
@@ -471,10 +474,12 @@ class KV:
                 )
             return number + by
 
-        done = await change(
-            self._group, self._ns, check_text(key), add, 0, timeout, request_id, retry, ttl
-        )
+        target, modify = self._target(key, ttl), partial(modified, add, 0, None, key)
+        done = await change(self._group, target, modify, timeout, request_id, retry, by)
         return int(done.value)
+
+    def _target(self, key: str, ttl: float | None) -> Target:
+        return Target(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
 
     def sequence(self, key: str, *, block: int = 100) -> Numbers:
         """Create a generator of numbers that are unique in the cluster.

@@ -3,11 +3,15 @@
 Each attempt is a transaction that compares the revision that was read, so the function can be
 called several times. Under a request ID, each attempt has its own scope and keeps its result. A
 repeated request replays those results in order, without calling the function for them again.
+
+The first attempt of an increment is a command that cannot lose to other writers. It has the scope
+and the result of that transaction, so a request can be repeated by any release.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from quorate.core import codec, typed
@@ -15,13 +19,25 @@ from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.group import large_values
 from quorate.core.group.idempotency import key_of
 from quorate.core.group.namespaces import is_reserved
+from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.ttl import check_ttl, require_start_ms
-from quorate.core.machine import commands, results
+from quorate.core.group.ttl import require_start_ms
+from quorate.core.machine import commands, ops, results
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry
+
+Modify = Callable[[bytes | None], bytes]
+"""Maps an encoded value, or None for a missing key, to the new one."""
+
+
+class Target(NamedTuple):
+    """A key, and the TTL that it gets if it has no expiry yet."""
+
+    ns: str
+    key: str
+    ttl_ms: int
 
 
 class UpdateResult(NamedTuple):
@@ -35,22 +51,19 @@ class UpdateResult(NamedTuple):
 
 async def change(
     group: GroupTransport,
-    ns: str,
-    key: str,
-    fn: Callable[[Any], Any],
-    default: Any,
+    target: Target,
+    modify: Modify,
     timeout: float | None,
-    request_id: str | None,
-    retry: Retry | int | None,
-    ttl: float | None = None,
-    kind: Any = None,
+    request_id: str | None = None,
+    retry: Retry | int | None = None,
+    by: int | None = None,
 ) -> UpdateResult:
-    """Replace the key's value, or `default`, with `fn(value)`.
+    """Replace the key's value with `modify(value)`. Pass `by` if `modify` only adds that amount.
 
-    `ttl` applies if the key has no expiry yet. Raises the errors of `fn`, or `NotCommitted` if
-    other writers win every attempt until the deadline.
+    Raises the errors of `modify`, or `NotCommitted` if other writers win every attempt until the
+    deadline.
     """
-    ttl_ms = 0 if ttl is None else check_ttl(ttl, 0)
+    ns, key, ttl_ms = target
     until = group.clock.monotonic() + group.seconds(timeout)
 
     def left() -> float:
@@ -60,46 +73,54 @@ async def change(
         """The default timeout does not count the time that the first attempt spends on chunks."""
         return group.clock.monotonic() - began if timeout is None and tries == 1 else 0.0
 
+    async def new_expiry() -> int | commands.Ttl:
+        return ttl_ms and (ttl_ms, await require_start_ms(group, left()))
+
+    async def propose(command: commands.Command, value_bytes: int) -> Applied:
+        size_bytes = value_bytes + 2 * len(key) + 64
+        if name is None:
+            return await group.propose(command, size_bytes, left())
+        return await once.propose(scope, command, size_bytes, left(), name, retry, shape=ops.TXN)
+
+    async def attempt() -> Applied:
+        nonlocal until
+        if by is not None and tries == 1 and group.may_use(commands.INCREMENT_VERSION):
+            # A client's host may not support it, or `by` may not be a small integer.
+            with suppress(UsageError):
+                return await propose(commands.increment(key, by, await new_expiry(), ns), 0)
+        row = await group.read(level, left(), Machine.kv_get, key, ns)
+        if row is not None and is_reference(row.value):
+            began = group.clock.monotonic()
+            row = await group.large.current_row(row, ns, timeout and left())
+            until += transfer_s(began)
+        encoded, written, lease = b"", IDS_MAX, 0  # never matches: only fetches a stored result
+        if name is None or not await group.read(
+            "local", left(), Machine.knows_request, key_of(scope, name)
+        ):
+            encoded = modify(None if row is None else row.value)
+            written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
+            lease = lease or await new_expiry()
+        uploads: list[bytes] = []
+        if large_values.is_large(encoded) and not is_reserved(ns):
+            commands.validate(commands.delete(key, ns))  # check the key before the upload
+            began = group.clock.monotonic()
+            encoded = await group.large.upload(encoded, timeout and left(), retry)
+            uploads, until = [encoded], until + transfer_s(began)
+        # Not the version: a key that was deleted and created again repeats its versions.
+        compare = commands.compare(key, "mod", "=", written, ns)
+        then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
+        command = commands.with_uploads(uploads, commands.txn([compare], then))
+        return await propose(command, len(encoded))
+
     once = group.once
     name = once.name(request_id, retry)
     level = "local" if name is None else "linearizable"
     tries = 0
     with once.tracker.using(name):
         while left() > 0:
-            row, tries = await group.read(level, left(), Machine.kv_get, key, ns), tries + 1
-            if row is not None and is_reference(row.value):
-                began = group.clock.monotonic()
-                row = await group.large.current_row(row, ns, timeout and left())
-                until += transfer_s(began)
+            tries += 1
             scope = f"update\0{ns}\0{key}\0{tries}"
-            encoded, written, lease = b"", IDS_MAX, 0  # never matches: only fetches a stored result
-            if name is None or not await group.read(
-                "local", left(), Machine.knows_request, key_of(scope, name)
-            ):
-                present = default if row is None else codec.read_value(row.value, "key", key)
-                if row is not None and kind is not None:
-                    present = typed.read(present, kind, f"key {key!r}")
-                encoded = _next(fn, present, kind, key)
-                written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
-                if ttl_ms and not lease:
-                    lease = (ttl_ms, await require_start_ms(group, left()))
-            uploads: list[bytes] = []
-            if large_values.is_large(encoded) and not is_reserved(ns):
-                commands.validate(commands.delete(key, ns))  # check the key before the upload
-                began = group.clock.monotonic()
-                encoded = await group.large.upload(encoded, timeout and left(), retry)
-                uploads, until = [encoded], until + transfer_s(began)
-            # Not the version: a key that was deleted and created again repeats its versions.
-            compare = commands.compare(key, "mod", "=", written, ns)
-            then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
-            command = commands.with_uploads(uploads, commands.txn([compare], then))
-            size_bytes = len(encoded) + 2 * len(key) + 64
-            if name is None:
-                index, term, answer = await group.propose(command, size_bytes, left())
-            else:
-                index, term, answer = await once.propose(
-                    scope, command, size_bytes, left(), name, retry
-                )
+            index, term, answer = await attempt()
             revision, held, found = results.raise_for(answer, f"change {key!r}")
             if held:
                 wide = results.is_failed(found[1]) or is_reference(found[1][0])  # so not a counter
@@ -113,7 +134,13 @@ async def change(
     )
 
 
-def _next(fn: Callable[[Any], Any], present: Any, kind: Any, key: str) -> bytes:
+def modified(
+    fn: Callable[[Any], Any], default: Any, kind: Any, key: str, data: bytes | None
+) -> bytes:
+    """Apply a user's function to an encoded value, or to `default`, and encode its result."""
+    present = default if data is None else codec.read_value(data, "key", key)
+    if data is not None and kind is not None:
+        present = typed.read(present, kind, f"key {key!r}")
     value = fn(present)
     if hasattr(value, "__await__"):
         value.close()

@@ -78,7 +78,7 @@ def adds_data(command: Sequence[Any]) -> bool:
         return any(adds_data(step) and step[1] not in replaced for step in steps)
     if op == ops.AGENT_COMMIT:  # the turn has been charged for the growth of its state
         return any(_is_data(*write[:3]) for write in command[3])
-    if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET):
+    if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET, ops.INCREMENT):
         return _is_data(*command[1:4])
     return op in (ops.JOBS_PUT, ops.PUT_CHUNK)
 

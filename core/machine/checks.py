@@ -85,6 +85,12 @@ def _put_stamped(command: Sequence[Any]) -> None:
         _int("expected version", version, ops.NO_VALUE)
 
 
+def _increment(command: Sequence[Any]) -> None:
+    _, _, ns, key, by, lease = command
+    _put((0, 0, ns, key, b"", lease))
+    _int("amount", by, -_IDS_MAX)
+
+
 def _get(command: Sequence[Any]) -> None:
     _, _, ns, key = command
     _namespace(ns)
@@ -353,6 +359,7 @@ CHECKS: Final[dict[int, Check]] = {
     ops.DELETE: _delete,
     ops.DELETE_PREFIX: _delete_prefix,
     ops.COMPARE_AND_SET: _compare_and_set,
+    ops.INCREMENT: _increment,
     ops.PUT_STAMPED: _put_stamped,
     ops.COLLECT_TOMBSTONES: _collect_tombstones,
     ops.TXN: _txn,

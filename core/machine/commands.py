@@ -26,7 +26,7 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # with a `Ttl`, 6 jobs (`jobs/job_commands.py`) and the version in a tick, 7 large values
 # (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
 # of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
-# 10 shares a batch of jobs among the idle workers, and adds a token to `finish_job`.
+# 10 shares a batch of jobs among the idle workers, and adds `increment` and a `finish_job` token.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -43,6 +43,8 @@ SHARED_BATCH_VERSION: Final = 10
 FINISH_TOKEN_VERSION: Final = 10
 COMPRESSED_ITEMS_VERSION: Final = 10
 STORE_DELETION_VERSION: Final = 10
+INCREMENT_VERSION: Final = 10
+PREFETCH_VERSION: Final = 10
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 
@@ -96,6 +98,11 @@ def delete_prefix(
 ) -> Command:
     """Delete the first `keys_max` keys with the prefix. The result says whether more remain."""
     return (ops.DELETE_PREFIX, ns, prefix, keys_max)
+
+
+def increment(key: str, by: int, lease: int | Ttl = 0, ns: str = "") -> Command:
+    """Add to an integer. `lease` applies only if the key has no expiry."""
+    return (ops.INCREMENT, ns, key, by, lease)
 
 
 def compare_and_set(
@@ -291,7 +298,7 @@ def has_ttl(command: Sequence[Any]) -> bool:
         return has_ttl(command[-1])
     if op == ops.TXN:
         return any(map(has_ttl, (*command[2], *command[3])))
-    return op in (ops.PUT, ops.COMPARE_AND_SET) and type(command[4]) is not int
+    return op in (ops.PUT, ops.COMPARE_AND_SET, ops.INCREMENT) and type(command[4]) is not int
 
 
 def start_ttls(command: Sequence[Any], now_ms: int) -> Command:

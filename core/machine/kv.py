@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Any, Final
 
+from quorate.core import codec
 from quorate.core.machine import lease_attachments
 from quorate.core.machine.commands import Ttl
 from quorate.core.machine.compares import holds
@@ -156,6 +157,29 @@ class KvSpace:
                 return refused
         revision = fx.next_revision()
         return [revision, self.write(revision, ns, key, value, lease)]
+
+    def increment(self, command: list[Any]) -> Result:
+        """Return the result of a transaction that puts the sum and gets the key.
+
+        Earlier releases send that transaction, so each can read what the other has stored under a
+        request ID. It does not hold unless the value and the sum are integers of up to 64 bits.
+        """
+        _, _, ns, key, by, lease = command
+        record = self.record(ns, key) or KvRecord(key, codec.dumps(0), 0, 0, 0, 0)
+        try:
+            # CBOR integers start below 0x40. No other value is decoded here.
+            total = codec.loads(record.value) + by if record.value < b"\x40" else None
+        except codec.Malformed:
+            total = None
+        if total is None or total.bit_length() > 64:
+            return [self._fx.revision, False, []]
+        lease = record.lease or lease
+        if lease and (refused := self.put_refusal(ns, key, lease)):
+            return refused
+        version = self.write(self._fx.next_revision(), ns, key, codec.dumps(total), lease)
+        written = self.record(ns, key)
+        assert written is not None
+        return [self._fx.revision, True, [[version], list(written[1:])]]
 
     def expire(self, now_ms: int) -> int:
         """Delete one batch of the keys that are due, at one revision, and return their number."""

@@ -19,6 +19,9 @@ PUT_STAMPED: Final = 17
 """Since version 2."""
 COLLECT_TOMBSTONES: Final = 18
 """Since version 9."""
+INCREMENT: Final = 19
+"""Since version 10."""
+KEY_WRITES: Final = (PUT, DELETE, DELETE_PREFIX, COMPARE_AND_SET, INCREMENT)
 
 LEASE_GRANT: Final = 20
 LEASE_REVOKE: Final = 21

@@ -50,6 +50,7 @@ class RemoteTransport:
         self.error_log = PersistentErrors(self.clock.monotonic, lambda: True)
         self.error_log.report = partial(log.warning, "%s")
         self.failures = FailureLog(self.scheduler)
+        self.waiting_updates: dict[Any, list[Any]] = {}
         self.large = LargeValueTransfer(self)
         self._has_time_in = -1
         """The value of `group_changes` when a host last confirmed that there is cluster time."""
@@ -73,6 +74,9 @@ class RemoteTransport:
 
     def new_id(self) -> int:
         return self.rng.getrandbits(ID_BITS) or 1
+
+    def may_use(self, version: int) -> bool:
+        return True  # the host refuses a command that the group does not support
 
     def seconds(self, timeout: float | None) -> float:
         return self.link.timeout_s if timeout is None else check_timeout(timeout)

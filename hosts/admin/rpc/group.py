@@ -32,7 +32,7 @@ from quorate.hosts.membership.client_redirect import admin_address
 from quorate.hosts.settings.roles import demand
 from quorate.hosts.stalls.pings import ping
 
-OF_KEYS: Final = (ops.PUT, ops.DELETE, ops.DELETE_PREFIX, ops.COMPARE_AND_SET, ops.GET, ops.RANGE)
+OF_KEYS: Final = (*ops.KEY_WRITES, ops.GET, ops.RANGE)
 OTHERS: Final = (
     *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
     *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
@@ -78,6 +78,8 @@ def _check_allowed(call: Call, command: Sequence[Any]) -> None:
     elif op in OF_KEYS:
         if not _names_an_owner(command):
             _check_namespace(command[1])
+        if op == ops.INCREMENT and not call.host.runtime.group.may_use(commands.INCREMENT_VERSION):
+            raise Unsupported("the group has not switched to the command for increments yet")
     elif op in (ops.LEASE_GRANT, ops.LEASE_REVOKE):
         check_leases(call.role, call.host, command[-1:])
     elif op in (ops.LOCK_ACQUIRE, ops.LOCK_RELEASE):

@@ -1,0 +1,239 @@
+"""An increment is one command, waiting updates share a write, and so does a limit's first take."""
+
+import asyncio
+from contextvars import ContextVar
+from unittest.mock import patch
+
+import pytest
+
+import quorate
+from quorate.core.group import read_modify_write, shared_updates, space_quota
+from quorate.core.group.group import Group
+from quorate.core.group.guard_and_barrier_rows import Rows
+from quorate.core.group.guards.guard_state import GuardState
+from quorate.core.machine import commands, ops, request_ids
+from quorate.core.machine.kv import KvSpace
+from quorate.hosts.backup import erasure
+from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.topics.hosts import cut_off, heal, scenario
+
+caller = ContextVar("caller", default=None)
+
+
+def earlier_release():
+    return patch.object(Group, "may_use", return_value=False)
+
+
+async def outcomes(*calls):
+    return await asyncio.gather(*calls, return_exceptions=True)
+
+
+def submitted(host):
+    return host.runtime.group.submitter.proposer.counters.submitted
+
+
+def append(host, item, **options):
+    call = host.kv.update("k", lambda items: [*items, item], default=[], **options)
+    return asyncio.ensure_future(call)
+
+
+@scenario()
+async def test_an_increment_is_one_command(cluster, a, b, c):
+    await pause(1)
+    before = submitted(b)
+    totals = await asyncio.gather(*(host.kv.increment("n") for host in [a, b, c] * 10))
+    assert sorted(totals) == list(range(1, 31))
+    assert submitted(b) - before <= 11
+
+
+@scenario()
+async def test_increments_have_the_results_of_earlier_releases(cluster, a, b, c):
+    async def increment(value, by):
+        await b.kv.put("n", value)
+        return repr(await outcomes(b.kv.increment("n", by))), await b.kv.get("n")
+
+    await pause(1)
+    for value in (0, -5, 2**64 - 1, -(2**64), 2**80, 2**4096 - 1, True, 1.0, "1", None, [1]):
+        for by in (1, -1, 0, 2**63 - 1, 2**70, True, 1.5, None):
+            with earlier_release():
+                expected = await increment(value, by)
+            assert await increment(value, by) == expected
+
+
+@scenario()
+async def test_an_increment_keeps_an_expiry(cluster, a, b, c):
+    await pause(1)
+    lease = await b.leases.grant(60)
+    await b.kv.put("leased", 0, lease=lease)
+    for key, ttl in (("leased", 1), ("n", 2), ("n", 60), ("n", None)):
+        await b.kv.increment(key, ttl=ttl)
+    await pause(4)
+    assert [(row.key, row.lease) for row in await b.kv.range()] == [("leased", lease.id)]
+
+
+@scenario(command_version_max=9)
+async def test_request_ids_hold_across_an_upgrade(cluster, a, b, c):
+    async def increments(ids):
+        return await outcomes(*(b.kv.increment("n", request_id=id_) for id_ in ids))
+
+    await pause(1)
+    with patch.object(commands, "increment", side_effect=AssertionError):
+        old = await increments("abc")  # two of them need further attempts
+    assert set(old) == {1, 2, 3}
+    await b.runtime.group.versions.finalize(10)
+    assert await increments("abcd") == [*old, 4]
+    with earlier_release():
+        assert await increments("abcd") == [*old, 4]
+    assert await b.kv.get("n") == 4
+
+
+@scenario()
+async def test_an_increment_counts_as_data_and_a_backup_keeps_its_result(cluster, a, b, c):
+    await pause(1)
+    command = commands.increment("n", 1000, ns="shop")
+    assert space_quota.adds_data(command) and request_ids.scope_of(command) == "shop"
+    _, _, result = await b.runtime.group.propose(command, 0, None)
+    assert result[1] and not erasure._has_value(result)
+
+
+@scenario()
+async def test_updates_share_a_write_and_keep_their_errors_and_contexts(cluster, a, b, c):
+    async def call(number):
+        caller.set(number)
+        return await b.kv.update("k", modify, default=[])
+
+    def modify(items):
+        items.append(caller.get())
+        if caller.get() == 2:
+            raise KeyError
+        return object() if caller.get() == 3 else items
+
+    kinds = [type(outcome).__name__ for outcome in await outcomes(*map(call, range(5)))]
+    assert kinds == ["Receipt", "Receipt", "KeyError", "UsageError", "Receipt"]
+    record = await b.kv.get_record("k")
+    assert (record.value, record.version) == ([0, 1, 4], 2)
+    assert not b.runtime.group.waiting_updates
+
+
+@scenario()
+async def test_cancelling_an_update_affects_no_other(cluster, a, b, c):
+    first, unsent, sent, last = (append(b, item) for item in range(4))
+    await asyncio.sleep(0)
+    unsent.cancel()
+    await first
+    sent.cancel()
+    await last
+    assert await b.kv.get("k") == [0, 2, 3]
+
+
+@scenario()
+async def test_each_update_has_its_own_timeout_and_a_truthful_outcome(cluster, a, b, c):
+    first, sent, patient = append(b, 0), append(b, 1, timeout=0.3), append(b, 2, timeout=30)
+    await first
+    cut_off(cluster, b)
+    errors = await outcomes(sent, append(b, 3, timeout=0.1))
+    assert [error.outcome for error in errors] == ["unknown", "not_applied"]
+    heal(cluster)
+    await patient
+    assert await b.kv.get("k") == [0, 1, 2]
+
+
+@scenario()
+async def test_updates_happen_once_among_other_writers(cluster, a, b, c):
+    plain = [append(host, item) for item, host in enumerate([a, b, c] * 5)]
+    await asyncio.gather(*plain, *(append(host, 15, request_id="r") for host in (b, b, c)))
+    assert sorted(await b.kv.get("k")) == list(range(16))
+
+
+@scenario()
+async def test_a_large_update_is_written_alone(cluster, a, b, c):
+    await pause(1)
+    await asyncio.gather(append(b, b""), append(b, bytes(1 << 20)), append(b, b"x"))
+    assert sorted(map(len, await b.kv.get("k"))) == [0, 1, 1 << 20]
+
+
+@scenario()
+async def test_the_first_take_of_a_limit_is_one_commit(cluster, a, b, c):
+    await b.kv.put("session", 0)
+    await pause(1)
+    for machine in cluster.world.machines.values():
+        machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.03
+    times = []
+    for name in "xyz":
+        began = cluster.world.now
+        await b.limit(name, 100).take()
+        times.append(cluster.world.now - began)
+    assert min(times) < 0.06
+    await c.limit("x").take()  # the options were stored
+
+
+@scenario()
+async def test_a_slice_that_overtakes_its_lease_is_written_again(cluster, a, b, c):
+    async def late(*args, timer=Rows.timer):
+        await pause(0.02)
+        return await timer(*args)
+
+    with patch.object(Rows, "timer", late):
+        await b.limit("x", 1).take()
+    assert len(b.machine.kv_range(prefix="x", ns="quorate.limits")) == 2
+
+
+def forget_lease(kv, ns, key, record=KvSpace.record):
+    return (row := record(kv, ns, key)) and row._replace(lease=0)
+
+
+def apply_cancelled(group, batch, data, apply=shared_updates._apply):
+    for waiter in batch:
+        if waiter.outcome.done():
+            waiter.outcome = asyncio.Future()
+    return apply(group, batch, data)
+
+
+def own_shape(request, shape, command, once=commands.once):
+    return once(request, command[0], command)
+
+
+SHARING = test_updates_share_a_write_and_keep_their_errors_and_contexts
+TIMEOUTS = test_each_update_has_its_own_timeout_and_a_truthful_outcome
+BUGS = [
+    (Group, "may_use", lambda *_: False, test_an_increment_is_one_command),
+    (Group, "may_use", lambda *_: True, test_request_ids_hold_across_an_upgrade),
+    (commands, "once", own_shape, test_request_ids_hold_across_an_upgrade),
+    (KvSpace, "record", forget_lease, test_an_increment_keeps_an_expiry),
+    (
+        commands,
+        "increment",
+        lambda key, by, lease, ns: (ops.INCREMENT, ns, key, int(by), lease),
+        test_increments_have_the_results_of_earlier_releases,
+    ),
+    (
+        space_quota,
+        "_is_data",
+        lambda *_: False,
+        test_an_increment_counts_as_data_and_a_backup_keeps_its_result,
+    ),
+    (shared_updates, "update", read_modify_write.change, SHARING),
+    (shared_updates, "copy_context", shared_updates.Context, SHARING),
+    (shared_updates, "_outcome_for", lambda _, shared: shared, SHARING),
+    (shared_updates, "_apply", apply_cancelled, test_cancelling_an_update_affects_no_other),
+    (shared_updates, "OutcomeUnknown", quorate.NotCommitted, TIMEOUTS),
+    (
+        commands,
+        "once",
+        lambda _, *rest, once=commands.once: once(next(KEYS).to_bytes(16), *rest),
+        test_updates_happen_once_among_other_writers,
+    ),
+    (
+        GuardState,
+        "_read",
+        lambda state, read=GuardState._read, **_: read(state),
+        test_the_first_take_of_a_limit_is_one_commit,
+    ),
+]
+KEYS = iter(range(10_000))
+
+
+@pytest.mark.parametrize(("owner", "name", "bug", "test"), BUGS)
+def test_an_injected_bug_is_caught(owner, name, bug, test):
+    with patch.object(owner, name, bug), pytest.raises(AssertionError):
+        test()

@@ -1,0 +1,25 @@
+"""A client's increments and updates of one key, before and after the switch to version 10."""
+
+import asyncio
+from unittest.mock import patch
+
+import pytest
+
+from quorate.core.group.group import Group
+from tests.hosts.client.cluster_support import connected, scenario
+
+pytestmark = pytest.mark.processes
+
+
+@scenario
+async def test_increments_fall_back_and_updates_share_a_write():
+    async with connected() as (_, client):
+        kv = client.kv
+        with patch.object(Group, "may_use", return_value=False):
+            assert await kv.increment("n", request_id="r", ttl=600) == 1
+            assert [await kv.increment("n"), await kv.increment("n", retry=3)] == [2, 3]
+        assert await kv.increment("n", request_id="r", ttl=600) == 1
+        assert await kv.increment("n", retry=3, ttl=600) == 4
+        await asyncio.gather(*(kv.update("n", lambda total: total + 1) for _ in range(10)))
+        record = await kv.get_record("n")
+        assert (record.value, record.version) == (14, 6)
