@@ -109,6 +109,10 @@ class RemoteGroupConsumer(Consumers):
     def is_busy(self) -> bool:
         return bool(self.held) or not self._is_settled
 
+    @property
+    def _may_send(self) -> bool:
+        return not self.is_stopped and self._batch_timer is None
+
     def check(self) -> None:
         self._link.check()
         if self.is_stopped:
@@ -118,10 +122,11 @@ class RemoteGroupConsumer(Consumers):
         self._is_settled, self._is_asked = False, True
         if self._waiting is not None:
             self._waiting.cancel()
-        if not self.is_stopped and (self._running is None or self._running.done()):
+        if self._may_send and (self._running is None or self._running.done()):
             self._running = self._link.spawn(self._run())
 
     def on_new_group(self) -> None:
+        self.end_early()
         self._outdated.update(self.held, self.finished, self.failed)
         self.first = rows.behind(self._link.first_revision)
         if self.asking:
@@ -130,7 +135,7 @@ class RemoteGroupConsumer(Consumers):
     async def _run(self) -> None:
         what = f"the consumer group {self._name!r} of topic {self._topic!r}"
         with self._groups.transport.error_log.retries(what) as failed:
-            while not self.is_stopped and (not self._is_settled or self._wanted):
+            while self._may_send and (not self._is_settled or self._wanted):
                 try:
                     await (self._wait() if self._is_settled else self._round())
                 except (Unavailable, LeaseExpired) as error:
@@ -165,6 +170,7 @@ class RemoteGroupConsumer(Consumers):
             "revision": self._link.revision,
             "first": self.first,
             "asking": self._wanted,
+            "prefetch": self.prefetch_count,
             "held": [(position, now - since) for position, since in self.held.items()],
             "suspects": {id_: (at, now - since) for id_, (at, since) in suspects.items()},
             "may_isolate": now >= self._isolate_at,

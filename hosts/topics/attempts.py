@@ -1,7 +1,8 @@
 """The attempts of a consumer group at one message. Pure.
 
 An attempt is counted by the transaction that hands the message out, so a consumer that dies has
-been counted already. The count is taken back if the consumer never saw the message.
+been counted already. The count is taken back if the consumer never saw the message. A prefetched
+message is claimed with no attempts, and is counted by the first round after its handler starts.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def read_claim(plain: list[Any]) -> Claim:
 
 def handed_back(claim: Claim) -> Claim:
     """Return the claim of a message whose attempt does not count."""
-    return claim._replace(lease=0, attempts=claim.attempts - 1, due_ms=0)
+    return claim._replace(lease=0, attempts=max(0, claim.attempts - 1), due_ms=0)
 
 
 def failed(claim: Claim, failure: FailedAttempt, now_ms: int, jitter: float) -> Claim | None:
@@ -80,6 +81,8 @@ def taken_over(claim: Claim, retry: Retry, now_ms: int, jitter: float) -> Claim 
 
     Another message may have killed the host, so only an attempt that ran alone can be the last.
     """
+    if not claim.attempts:  # prefetched: it may have started, but nothing records that
+        return claim._replace(lease=0, is_suspect=True)
     if claim.is_suspect and claim.attempts >= retry.tries:
         return None
     return _backed_off(claim, retry, now_ms, jitter)._replace(is_suspect=True)

@@ -18,13 +18,13 @@ from typing import Any, Final, NamedTuple
 from quorate.core.error_logging import Cause
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
-from quorate.core.machine.commands import Command
+from quorate.core.machine.commands import PREFETCH_VERSION, Command
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.attempts import HOST_LOST, Claim, FailedAttempt
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
-from quorate.hosts.topics.consumers import ALONE_S, Consumers, Process, Taken
+from quorate.hosts.topics.consumers import ALONE_S, BATCH_MESSAGES_MAX, Consumers, Process, Taken
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.message_index import Log, Logs, Waiter
 from quorate.hosts.topics.rows import Row
@@ -33,6 +33,8 @@ ROUND_WRITES: Final = 56
 """A transaction has about this many writes for claims, and as many for finished messages."""
 COPIED_MESSAGES_MAX: Final = 1000
 """A group with more unfinished messages than this makes no further copies for retries."""
+BATCH_BYTES: Final = 1 << 20
+"""A round that has taken this much prefetches no more."""
 TURN_S: Final = 0.2
 """How long a process leaves a message to each process that is before it in the line."""
 PASSED_OVER_ROWS_MAX: Final = 8
@@ -57,7 +59,7 @@ class Round:
 
     def __init__(self) -> None:
         self.may_copy = True
-        self.copied_bytes = 0
+        self.copied_bytes = self.taken_bytes = 0
         self.compares: list[Command] = []
         self.writes: list[Command] = []
         self.otherwise: list[Command] = []
@@ -65,7 +67,7 @@ class Round:
         self.taken: list[Taken] = []
         self.dead: list[tuple[Row, str, Cause]] = []
         self.is_closed = False
-        """Nothing more is handed out, because a suspect runs or is about to."""
+        """Nothing more is handed out, because of a suspect, or to keep the order."""
 
     @property
     def is_full(self) -> bool:
@@ -130,7 +132,7 @@ class GroupConsumer(Consumers):
     def on_forgotten(self) -> None:
         self._stop_waiting()
         self._passed = 0
-        self.check_soon()
+        self.end_batch()
 
     def _stop_waiting(self) -> None:
         if self._waiter is not None:
@@ -145,6 +147,8 @@ class GroupConsumer(Consumers):
     async def _consume(self, *_names: str) -> None:
         """Commit what the members report, and take messages for those that wait."""
         self._stop_waiting()
+        if self._batch_timer is not None:
+            return None
         if not self.is_leaving:
             self._lease = await self._find_lease()
             await self.background.group.refresh_time(None)  # a backoff starts from the present
@@ -211,7 +215,12 @@ class GroupConsumer(Consumers):
 
     def _has_room(self, plan: Round) -> bool:
         is_open = self._is_taking and not (plan.is_closed or plan.is_full)
-        return is_open and len(plan.taken) < len(self.asking)
+        return is_open and (len(plan.taken) < len(self.asking) or self._may_prefetch(plan))
+
+    def _may_prefetch(self, plan: Round) -> bool:
+        wanted = min(len(self.asking) * (1 + self.prefetch_count), BATCH_MESSAGES_MAX)
+        is_supported = self.background.group.may_use(PREFETCH_VERSION)
+        return is_supported and len(plan.taken) < wanted and plan.taken_bytes < BATCH_BYTES
 
     def _plan_ends(self) -> tuple[list[int], list[Command]]:
         """Return finished messages, and the writes that delete their rows."""
@@ -227,7 +236,7 @@ class GroupConsumer(Consumers):
         return finished, ends
 
     def _plan_releases(self, index: GroupIndex, plan: Round) -> None:
-        """Release this process's claims that no member holds."""
+        """Release this process's claims that no member holds, and count those that have started."""
         now_ms, own = self.background.now_ms(), index.by_lease.get(self._lease, set[int]())
         self.failed = {at: failure for at, failure in self.failed.items() if at in own}
         self.notification.notify()
@@ -240,6 +249,12 @@ class GroupConsumer(Consumers):
             if plan.is_full:
                 break
             self._change(index, position, self._release(index.claims[position], plan, now_ms), plan)
+        for position in own.intersection(self.held):
+            if not (claim := index.claims[position]).attempts and not plan.is_full:
+                self._change(index, position, [self._put(claim._replace(attempts=1))], plan)
+
+    def _put(self, claim: Claim) -> Command:
+        return rows.put(self._claim_key(claim.position), list(claim))
 
     def _change(self, index: GroupIndex, position: int, writes: list[Command], plan: Round) -> None:
         plan.compares.append(rows.still(self._claim_key(position), index.stored[position]))
@@ -329,11 +344,18 @@ class GroupConsumer(Consumers):
                 break
             if claim.lease:
                 self._change(index, claim.position, self._take_over(claim, log, plan, now_ms), plan)
+            elif claim.attempts and len(plan.taken) >= len(self.asking):
+                plan.is_closed = True  # a retry is not prefetched
             elif not claim.is_suspect or self._isolate(claim, plan):
-                plan.taken.append((claim.position, self._message(log, claim.position)))
-                taken = claim._replace(lease=self._lease, attempts=claim.attempts + 1, due_ms=0)
-                put = rows.put(self._claim_key(claim.position), list(taken))
+                put = self._take(claim, self._message(log, claim.position), plan)
                 self._change(index, claim.position, [put], plan)
+
+    def _take(self, claim: Claim, row: Row | None, plan: Round) -> Command:
+        """Return the write that claims a message. The attempt counts if a member waits for it."""
+        count = claim.attempts + (len(plan.taken) < len(self.asking))
+        plan.taken.append((claim.position, row))
+        plan.taken_bytes += len(row.value) if row else 0
+        return self._put(claim._replace(lease=self._lease, attempts=count, due_ms=0))
 
     def _message(self, log: Log, position: int) -> Row | None:
         if (entry := next(log.after(position - 1), None)) and entry.position == position:
@@ -345,7 +367,9 @@ class GroupConsumer(Consumers):
         failure = self.failed.get(claim.position)
         if failure is None:
             after = attempts.handed_back(claim)
+            plan.is_closed = True  # no later message may overtake it
         else:
+            claim = claim._replace(attempts=claim.attempts or 1)
             after = attempts.failed(claim, failure, now_ms, self.background.group.rng.random())
             if after is None:
                 return self._dead_letter(claim, failure, plan)
@@ -364,7 +388,7 @@ class GroupConsumer(Consumers):
     def _put_back(self, claim: Claim, row: Row | None, plan: Round) -> list[Command]:
         """Return the writes that free a claim, and that copy `row` if it has no copy yet."""
         key, machine = self._claim_key(claim.position), self.background.group.machine
-        writes = [rows.put(key, list(claim))]
+        writes = [self._put(claim)]
         if row is not None and plan.may_copy and dead_letters.copy_of(machine, key) is None:
             plan.copied_bytes += len(row.value)
             writes.append(dead_letters.copied(key, row))
@@ -404,20 +428,14 @@ class GroupConsumer(Consumers):
     def _plan_new(self, log: Log, group_row: Any, plan: Round) -> None:
         """Take messages that nobody has had yet."""
         before, passed = len(plan.taken), self._passed
-
-        def take(position: int, row: Row | None) -> None:
-            plan.taken.append((position, row))
-            claim = Claim(position, self._lease, 1)
-            plan.writes.append(rows.put(self._claim_key(position), list(claim)))
-
         if self._has_room(plan) and group_row[2] < (missed := self._missed(log)):
-            take(missed, None)
+            plan.writes.append(self._take(Claim(missed), None, plan))
         for entry in log.after(passed):
             if not self._has_room(plan):
                 break
             passed = entry.position
             if self._pattern.matches(entry.subject):
-                take(passed, log.row(entry))
+                plan.writes.append(self._take(Claim(passed), log.row(entry), plan))
         if len(plan.taken) > before:
             plan.compares.append(rows.still(self._key, group_row))
             plan.writes.append(self._at(passed))

@@ -2,17 +2,21 @@
 
 Members only record here what they want and how their messages ended. A subclass commits that in
 rounds: `GroupConsumer` on a host, and `RemoteGroupConsumer` on a client.
+
+For fast handlers, a round prefetches a *batch* of further messages. No round runs until the batch
+ends, so a round knows that every held message has started, and cannot overtake a prefetched one.
 """
 
 from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from itertools import islice
 from typing import Final, Protocol
 
+from quorate.core.clock import Timer
 from quorate.core.errors import Compacted, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import CrashIsolation
@@ -28,6 +32,9 @@ ALONE_S: Final = 5.0
 SUSPECT_S: Final = 60.0
 """The longest time for which a suspect keeps other suspects from running in this process."""
 HAND_BACK_S: Final = 2.0
+BATCH_S: Final = 0.05
+"""After this time, a batch's results are committed, and its other messages are handed back."""
+BATCH_MESSAGES_MAX: Final = 50
 Taken = tuple[int, Row | None]
 """(position, the message or None if it was dropped)"""
 
@@ -87,6 +94,11 @@ class Consumers(ABC):
         self.failed: dict[int, FailedAttempt] = {}
         self.finished: dict[int, None] = {}
         """Like `failed`, these are not committed yet."""
+        self._prefetched = deque[Taken]()
+        self._batch_timer: Timer | None = None
+        self._batch_until = 0.0
+        self.prefetch_count = 0
+        """How many messages to prefetch, judging by the time that the last one took."""
         self.is_leaving = False
         self._is_settled = True
         self.notification = AppliedSignal(process.transport.own_loop.create_future)
@@ -108,15 +120,56 @@ class Consumers(ABC):
         self.check_soon()
 
     def _give(self, taken: Sequence[Taken]) -> None:
-        """Give messages to the members that wait. The next round hands back the rest."""
-        if self.is_leaving:
+        """Give messages to the members that wait. If none does, the next round hands them back."""
+        if self.is_leaving or not self.asking:
             return
-        waiting = list(islice(self.asking, len(taken)))
-        for member, (position, row) in zip(waiting, taken, strict=False):
-            del self.asking[member]
-            self.held[position] = self._now()
-            self.failed.pop(position, None)
-            member.take(position, row or missed(self._topic, self._name))
+        self._prefetched.extend(taken)
+        while self.asking and self._prefetched:
+            self._give_next(next(iter(self.asking)))
+        if self._prefetched:
+            self._begin_batch()
+
+    def _give_next(self, member: GroupMember) -> None:
+        position, row = self._prefetched.popleft()
+        del self.asking[member]
+        self.held[position] = self._now()
+        self.failed.pop(position, None)
+        member.take(position, row or missed(self._topic, self._name))
+
+    def ask(self, member: GroupMember) -> None:
+        """Give a member the next prefetched message, or start a round for it."""
+        self.asking[member] = None
+        # Handlers that never yield to the event loop keep the timer from firing.
+        if self._prefetched and not self.is_leaving and self._now() < self._batch_until:
+            self._give_next(member)
+        else:
+            self.end_batch()
+
+    def on_finished(self, position: int) -> None:
+        """Record that a message is done, and size the next batch to take half of `BATCH_S`."""
+        self.finished[position] = None
+        took_s = self._now() - self.held[position] if position in self.held else BATCH_S
+        self.prefetch_count = int(BATCH_S / 2 / took_s) if took_s else BATCH_MESSAGES_MAX
+        self.check_soon()
+
+    def _begin_batch(self) -> None:
+        self._batch_until = self._now() + BATCH_S
+        self._batch_timer = self.process.transport.scheduler.call_later(BATCH_S, self.end_early)
+
+    def end_batch(self) -> None:
+        """Start a round, which hands back the prefetched messages that have not started."""
+        if self._batch_timer is not None:
+            self._batch_timer.cancel()
+            self._batch_timer = None
+        while self._prefetched:
+            self.on_released(self._prefetched.pop()[0])
+        self.check_soon()
+
+    def end_early(self) -> None:
+        """End the batch, if any, and prefetch nothing until another message is done."""
+        self.prefetch_count = 0
+        if self._batch_timer is not None:
+            self.end_batch()
 
     # --- suspects ---------------------------------------------------------------------------------
 
@@ -161,6 +214,7 @@ class Consumers(ABC):
 
     async def hand_back(self) -> None:
         """Commit what the members have reported, and hand back the rest without counting it."""
+        self.end_early()
         if self.held or not self._is_settled:
             while self.held:
                 self.on_released(self.held.popitem()[0])

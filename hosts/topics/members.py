@@ -40,6 +40,11 @@ async def _call(handle: Handle, row: Row) -> BaseException | None:
     return None
 
 
+def _has_succeeded(handler: asyncio.Task[Any]) -> bool:
+    has_returned = handler.done() and not handler.cancelled() and handler.exception() is None
+    return has_returned and handler.result() is None
+
+
 class Member:
     """The reader of a watch with a group.
 
@@ -97,8 +102,8 @@ class Member:
         share = self._share
         share.check()
         self.finish()
-        share.asking[self], self._is_asking = None, True
-        share.check_soon()
+        self._is_asking = True
+        share.ask(self)
         try:
             while (given := self._held) is None:
                 if self._refusal is not None:
@@ -151,6 +156,9 @@ class Member:
                     failure = await self._handler
         except (Exception, asyncio.CancelledError) as error:
             if task is not None and task.cancelling():
+                if self._handler is not None and _has_succeeded(self._handler):
+                    self.finish()  # the cancellation came just after the handler returned
+                    self._share.end_early()
                 self.release(None)
                 raise
             late = limit.expired() and Timeout(f"it took longer than {self.timeout_s:g} s")
@@ -174,8 +182,7 @@ class Member:
         """Mark the message as done, without waiting for the commit."""
         self._on_left(may_wait=False)  # a message whose loop was left is not done
         if self._held is not None or self._is_overdue:
-            self._share.finished[self._position] = None
-            self._share.check_soon()
+            self._share.on_finished(self._position)
             self.release(None)
 
     def release(self, cause: BaseException | str | None) -> None:
@@ -195,6 +202,8 @@ class Member:
             share.failed[self._position] = FailedAttempt(cause, self.retry, held)
             what = f"message {held.id} of topic {held.topic!r}"
             share.process.transport.failures.attempt_failed(what, cause)
+        if cause in (None, LEFT) and self._position not in share.finished:
+            share.end_early()  # the member has gone, and its successor must continue in order
         share.on_released(self._position)
 
     async def done(self) -> None:
@@ -209,6 +218,7 @@ class Member:
 
     async def _committed(self) -> None:
         share = self._share
+        share.end_early()
         try:
             async with asyncio.timeout(self._transport.seconds(None)):
                 while self._position in share.finished or self._position in share.failed:

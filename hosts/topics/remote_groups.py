@@ -30,10 +30,11 @@ from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim, FailedAttempt
 from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Round
 from quorate.hosts.topics.consumers import Process
+from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.rows import Row
 
 ROUND_MESSAGES: Final = 12
-"""The most messages in one request or answer. At their largest, they fit into a client's frame."""
+"""The most messages in a request or answer, except for small prefetched ones. They fit a frame."""
 
 Policy = tuple[int, float, float]
 """The `tries`, `delay` and `delay_max` of a `Retry`."""
@@ -60,6 +61,7 @@ class State(TypedDict, total=False):
     """The newest revision that the process has seen."""
     first: int | None
     asking: int
+    prefetch: int
     policy: Policy
     held: list[tuple[int, float]]
     """(position, age)"""
@@ -127,6 +129,7 @@ class DelegatedConsumer(GroupConsumer):
         retry = _retry_of(state.get("policy", policy_of(attempts.RETRY)))
         count = min(state.get("asking", 0), ROUND_MESSAGES)
         self.asking = {_RemoteMember(retry, self._taken): None for _ in range(count)}
+        self.prefetch_count = state.get("prefetch", 0)
         self.held = {position: now - age for position, age in state.get("held", ())}
         self.finished = dict.fromkeys(state.get("finished", ()))
         for id_, (position, age) in state.get("suspects", {}).items():
@@ -148,6 +151,13 @@ class DelegatedConsumer(GroupConsumer):
     def _uses_line(self) -> bool:
         # An HTTP worker has no generation, and a new lease for each message.
         return "generation" in self._state and super()._uses_line
+
+    def _begin_batch(self) -> None:
+        self._taken += [(position, row and row.encode()) for position, row in self._prefetched]
+
+    def _plan_releases(self, index: GroupIndex, plan: Round) -> None:
+        if not self._prefetched:  # the other process ends the batch
+            super()._plan_releases(index, plan)
 
     def close(self) -> int:
         """Return the position up to which no message is still to be handed out."""

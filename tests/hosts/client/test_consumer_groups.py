@@ -270,3 +270,20 @@ async def test_a_member_continues_in_a_wiped_cluster(tmp_path):
         await site.strike()
         await publish(site.host, "new")
         assert (await anext(loop)).value == "new"
+
+
+@scenario
+async def test_a_backlog_comes_in_batches_and_in_order_around_slow_messages():
+    seen = []
+
+    async def handle(message):
+        seen.append(message.value)
+        if message.value % 70 == 10:
+            await asyncio.sleep(0.2)
+
+    async with connected() as (host, client):
+        await publish(host, *range(150))
+        before = host.machine.revision
+        async with running(watch(client).work(handle)):
+            await until(lambda: len(seen) >= 150 and not open_claims(host))
+        assert seen == list(range(150)) and host.machine.revision - before < 75

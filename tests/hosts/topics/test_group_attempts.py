@@ -175,12 +175,12 @@ def test_only_messages_that_kill_their_host_are_dead_lettered(size, tries):
 
 
 @scenario()
-async def test_a_message_costs_one_commit_and_mistakes_are_refused(cluster, a, b, c):
+async def test_a_batch_costs_two_commits_and_mistakes_are_refused(cluster, a, b, c):
     await publish(a.topic("t"), range(50))
     loop = watch(b)
     await anext(loop)
     before = b.machine.revision
-    assert len(await values(loop)) == 49 and b.machine.revision - before == 50
+    assert len(await values(loop)) == 49 and b.machine.revision - before == 2
     topic = a.topic("t")
     for said, call in {
         "pass group= too": lambda: topic.watch(retry=3),
