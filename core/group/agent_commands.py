@@ -246,11 +246,8 @@ class Bindings:
         """
         group = self._group
         until = group.clock.monotonic() + group.seconds(timeout)
-        if once is None:
-            applied = await group.propose(command, size_bytes, timeout)
-        else:
-            scope, request_id = once
-            applied = await group.once.propose(scope, command, size_bytes, timeout, request_id)
+        scope, request_id = once or ("", None)
+        applied = await group.once.propose(scope, command, size_bytes, timeout, request_id)
         if applied[0] > group.machine.applied_index:
             try:
                 await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))

@@ -127,11 +127,13 @@ class IdempotentProposer:
     ) -> Applied:
         """Like `Group.propose`, but all attempts with this ID take effect once.
 
-        If `request_id` is None, an ID is generated. The index, term and result are those of the
-        first application. `shape` (see `commands.once`) defaults to the command's operation. Raises
-        `NotCommitted` while a member's release lacks request IDs.
+        Without `request_id`, an ID is generated if there is a `retry`, and otherwise none is used.
+        The index, term and result are those of the first application. `shape` (see `commands.once`)
+        defaults to the command's operation. Raises `NotCommitted` while a member's release lacks
+        request IDs.
         """
-        name = self.name(request_id, 1) or ""
+        if (name := self.name(request_id, retry)) is None:
+            return await self._transport.propose(command, size_bytes, timeout)
         op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
         once = commands.once(key_of(scope, name), op if shape is None else shape, command)
         attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)

@@ -216,12 +216,9 @@ class KV:
         retry: Retry | int | None = None,
     ) -> Applied:
         """Propose a command on `key`, under a request ID if the call has one or is retried."""
-        size_bytes += len(key)
-        if request_id is None and retry is None:
-            return await self._group.propose(command, size_bytes, timeout)
         scope = f"kv\0{self._ns}\0{key}"
         return await self._group.once.propose(
-            scope, command, size_bytes, timeout, request_id, retry
+            scope, command, size_bytes + len(key), timeout, request_id, retry
         )
 
     async def delete(
@@ -280,16 +277,12 @@ class KV:
             Unavailable: The cluster did not confirm a batch. Earlier batches remain deleted.
         """
         check_text(prefix, "a prefix")
+        command = commands.delete_prefix(prefix, self._ns)
         deleted = step = 0
         while True:
             step += 1
             index, term, answer = await self._change(
-                f"{prefix}\0{step}",
-                commands.delete_prefix(prefix, self._ns),
-                0,
-                timeout,
-                request_id,
-                retry,
+                f"{prefix}\0{step}", command, 0, timeout, request_id, retry
             )
             results.raise_for(answer, f"delete {prefix!r}*")
             deleted += answer[1]
@@ -539,21 +532,14 @@ class KV:
         if commands.has_ttl(command):
             command, timeout = await start_ttls(self._group, command, timeout)
         sent = commands.with_uploads(uploads, command) if uploads else command
-        if request_id is None and retry is None:
-            if commands.is_new(command):
-                commands.validate(command)
-                timeout = await self._group.once.prepare(timeout)
-            index, term, answer = await self._group.propose(sent, size_bytes, timeout)
-        else:
-            index, term, answer = await self._group.once.propose(
-                f"txn\0{self._ns}",
-                sent,
-                size_bytes,
-                timeout,
-                request_id,
-                retry,
-                shape=dsl.shape(command),
-            )
+        is_plain = request_id is None and retry is None
+        if is_plain and commands.is_new(command):
+            commands.validate(command)
+            timeout = await self._group.once.prepare(timeout)
+        shape = None if is_plain else dsl.shape(command)
+        index, term, answer = await self._group.once.propose(
+            f"txn\0{self._ns}", sent, size_bytes, timeout, request_id, retry, shape=shape
+        )
         results.raise_for(answer, "transaction")
         if has_large_results(answer):
             answer = await load_results(self._group.large, answer, whole_timeout)

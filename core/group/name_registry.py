@@ -194,8 +194,6 @@ class Registry:
         retry: Retry | int | None,
     ) -> Any:
         """Propose a command on `name`, under a request ID if needed, and return its result."""
-        if request_id is None and retry is None:
-            return (await self._group.propose(command, size_bytes, timeout))[2]
         scope = f"name\0{name}"
         return (
             await self._group.once.propose(scope, command, size_bytes, timeout, request_id, retry)

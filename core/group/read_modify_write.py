@@ -78,8 +78,6 @@ async def change(
 
     async def propose(command: commands.Command, value_bytes: int) -> Applied:
         size_bytes = value_bytes + 2 * len(key) + 64
-        if name is None:
-            return await group.propose(command, size_bytes, left())
         return await once.propose(scope, command, size_bytes, left(), name, retry, shape=ops.TXN)
 
     async def attempt() -> Applied:

@@ -113,14 +113,10 @@ async def _write_on_lease(
 
         answer, draws = results.LEASE_EXISTS, 0
         while answer == results.LEASE_EXISTS:
-            grant, draws = (
-                commands.lease_grant(ttl_ms, transport.new_id() & ~MARK_BITS | mark),
-                draws + 1,
-            )
-            _, _, answer = await (
-                transport.propose(grant, LEASE_BYTES, left())
-                if name is None
-                else transport.once.propose(f"{draws}{scope}", grant, LEASE_BYTES, left(), name)
+            draws += 1
+            grant = commands.lease_grant(ttl_ms, transport.new_id() & ~MARK_BITS | mark)
+            _, _, answer = await transport.once.propose(
+                f"{draws}{scope}", grant, LEASE_BYTES, left(), name
             )
         lease = results.raise_for(answer, f"the ttl of {key!r}")[1]
         before = await transport.read("local", left(), Machine.kv_get, key, ns)

@@ -64,8 +64,6 @@ def _lease_id(call: Call, request: OneLease) -> int:
 async def _propose(call: Call, scope: str, command: commands.Command) -> list[Any]:
     """Propose a command and return its result. The call's request ID applies within `scope`."""
     group = call.host.runtime.group
-    if call.request_id is None:
-        return (await group.propose(command, COMMAND_BYTES, call.timeout))[2]
     done = await group.once.propose(scope, command, COMMAND_BYTES, call.timeout, call.request_id)
     return done[2]
 

@@ -280,11 +280,8 @@ class Publisher:
         await self._declared.wait(request.until)
         sent = (row.put(self._background.unique()), size_of(row))
         left_s = plane.left(request.until)
-        if request.request_id:
-            thing = _thing_of(row)
-            index, term, answer = await group.once.propose(thing, *sent, left_s, request.request_id)
-        else:
-            index, term, answer = await group.propose(*sent, left_s)
+        request_id = request.request_id or None
+        index, term, answer = await group.once.propose(_thing_of(row), *sent, left_s, request_id)
         results.raise_for(answer, core.what(row.topic))
         if request.session is not None:
             request.session.saw({}, index, 0)
