@@ -78,11 +78,15 @@ class GuardState(ABC):
         kept: Options = found[OPTIONS].fields[0] if OPTIONS in found else self._named
         return kept | self._unsent
 
-    async def _read(self, *, may_create: bool = True) -> dict[str, Row]:
+    async def _read(self, *, may_create: bool = True, lease: int = 0) -> dict[str, Row]:
         """Read the current rows, after writing any options that were set in this process.
 
-        Without `may_create`, the caller writes the options of a guard that has no rows.
+        Without `may_create`, the caller writes the options of a guard that has no rows. With
+        `lease`, the rows need only be as recent as the one that is attached to it.
         """
+        found = await self.rows.read("local") if lease and not self._unsent else {}
+        if OPTIONS in found and any(row.lease == lease for row in found.values()):
+            return found
         while True:
             found = await self.rows.read()
             await self._deadlines.refresh()

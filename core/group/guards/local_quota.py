@@ -258,9 +258,9 @@ class LocalQuota(GuardState):
             await self._write(f"{self._transport.new_id():x}", debt, 0.0)
             self._debt = max(0, self._debt - debt)  # `delete` may have cleared it
 
-    async def _read_room(self, part: str, *, may_create: bool = True) -> int:
+    async def _read_room(self, part: str, *, may_create: bool = True, lease: int = 0) -> int:
         """Return the amount available to this row, and reject callers over the whole limit."""
-        found = await self._read(may_create=may_create)
+        found = await self._read(may_create=may_create, lease=lease)
         options = self._options(found)
         if "amount" not in options:
             raise UsageError(f"{self.rows.what} has no amount yet: set one, as in limit(name, 100)")
@@ -329,7 +329,7 @@ class LocalQuota(GuardState):
             raise
         room = 0
         try:
-            room = await self._read_room(part)
+            room = await self._read_room(part, lease=own.lease)
         finally:
             self._shrink(own, max(0, min(size, room)))
         self._trip_s = min(self._now() - began, self._transport.seconds(None))

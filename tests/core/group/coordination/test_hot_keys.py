@@ -178,6 +178,18 @@ async def test_a_slice_that_overtakes_its_lease_is_written_again(cluster, a, b, 
     assert len(b.machine.kv_range(prefix="x", ns="quorate.limits")) == 2
 
 
+@scenario()
+async def test_a_stale_local_read_does_not_exceed_a_limit(cluster, a, b, c):
+    async def stale(rows, level="linearizable", read=Rows.read):
+        found = await read(rows)
+        return {"options": found["options"]} if level == "local" else found
+
+    await a.limit("x", 2).take()
+    with patch.object(Rows, "read", stale):
+        taken = await outcomes(*(host.limit("x").take(wait=False) for host in (b, c)))
+    assert taken.count(None) == 1
+
+
 def forget_lease(kv, ns, key, record=KvSpace.record):
     return (row := record(kv, ns, key)) and row._replace(lease=0)
 
