@@ -6,7 +6,7 @@ and decodes them for reads, and keeps no state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, Literal, overload
 
@@ -182,16 +182,12 @@ class KV:
             short, uploads, change["timeout"] = await self._prepare(command(0), change)
             size_bytes = sum(len(field) for field in short if isinstance(field, bytes))
             command = partial(_with_lease, short, uploads)
+        propose = self._proposer(key, size_bytes)
         if ttl is None:
-            return await self._change(key, command(lease_id(lease)), size_bytes, **change)
+            return await propose(command(lease_id(lease)), **change)
+        ttl_ms = check_ttl(ttl, lease_id(lease))
         return await write_with_ttl(
-            self._group,
-            self._ns,
-            key,
-            command,
-            partial(self._change, key, size_bytes=size_bytes),
-            ttl_ms=check_ttl(ttl, lease_id(lease)),
-            change=change,
+            self._group, self._ns, key, command, propose, ttl_ms=ttl_ms, change=change
         )
 
     def _needs_chunks(self, command: Command) -> bool:
@@ -206,20 +202,10 @@ class KV:
         self._group.once.name(change.get("request_id"), None)
         return await self._group.large.prepare(command, change.get("timeout"), retry)
 
-    async def _change(
-        self,
-        key: str,
-        command: Command,
-        size_bytes: int,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
-    ) -> Applied:
-        """Propose a command on `key`, under a request ID if the call has one or is retried."""
+    def _proposer(self, key: str, value_bytes: int = 0) -> Callable[..., Awaitable[Applied]]:
+        """Return a function that proposes a command on a key, given its `WriteKeywords`."""
         scope = f"kv\0{self._ns}\0{key}"
-        return await self._group.once.propose(
-            scope, command, size_bytes + len(key), timeout, request_id, retry
-        )
+        return partial(self._group.once.propose, scope, size_bytes=len(key) + value_bytes)
 
     async def delete(
         self,
@@ -248,7 +234,8 @@ class KV:
         """
         check_text(key)
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
-        index, term, answer = await self._change(key, command, 0, timeout, request_id, retry)
+        options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
+        index, term, answer = await self._proposer(key)(command, **options)
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
@@ -278,12 +265,11 @@ class KV:
         """
         check_text(prefix, "a prefix")
         command = commands.delete_prefix(prefix, self._ns)
+        options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
         deleted = step = 0
         while True:
             step += 1
-            index, term, answer = await self._change(
-                f"{prefix}\0{step}", command, 0, timeout, request_id, retry
-            )
+            index, term, answer = await self._proposer(f"{prefix}\0{step}")(command, **options)
             results.raise_for(answer, f"delete {prefix!r}*")
             deleted += answer[1]
             if not answer[2]:

@@ -15,7 +15,7 @@ from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, patterns, results
-from quorate.core.machine.commands import Command, Policy
+from quorate.core.machine.commands import Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.pagination import Page, Pages
@@ -24,6 +24,9 @@ from quorate.core.typed import UNTYPED, TypeForm, V
 from quorate.core.value_checks import check_text
 
 LIST_NAMES_MAX = 10_000
+
+SCOPE = "name\0"
+"""With a name appended, the scope of a request ID."""
 
 
 class Name(NamedTuple):
@@ -116,7 +119,9 @@ class Registry:
             name, encoded, encoded_meta, self._leases.require(held), on_conflict
         )
         size_bytes = len(name) + len(encoded) + len(encoded_meta) + 16
-        answer = await self._change(name, command, size_bytes, seconds, request_id, retry)
+        _, _, answer = await self._group.once.propose(
+            SCOPE + name, command, size_bytes, seconds, request_id, retry
+        )
         _, outcome, row = results.raise_for(answer, f"register {name!r}")
         return name_of(Registration(*row), outcome)
 
@@ -147,7 +152,9 @@ class Registry:
         """
         check_text(name, "a name")
         command = commands.name_unregister(name, epoch)
-        answer = await self._change(name, command, len(name), timeout, request_id, retry)
+        _, _, answer = await self._group.once.propose(
+            SCOPE + name, command, len(name), timeout, request_id, retry
+        )
         return results.raise_for(answer, f"unregister {name!r}")[1] > 0
 
     async def update_meta(
@@ -181,23 +188,10 @@ class Registry:
         encoded = b"" if meta is None else codec.encode_value(meta)
         command = commands.name_update_meta(name, encoded, epoch)
         size_bytes = len(name) + len(encoded)
-        answer = await self._change(name, command, size_bytes, timeout, request_id, retry)
+        _, _, answer = await self._group.once.propose(
+            SCOPE + name, command, size_bytes, timeout, request_id, retry
+        )
         return name_of(Registration(*results.raise_for(answer, f"name {name!r}")[1]))
-
-    async def _change(
-        self,
-        name: str,
-        command: Command,
-        size_bytes: int,
-        timeout: float | None,
-        request_id: str | None,
-        retry: Retry | int | None,
-    ) -> Any:
-        """Propose a command on `name`, under a request ID if needed, and return its result."""
-        scope = f"name\0{name}"
-        return (
-            await self._group.once.propose(scope, command, size_bytes, timeout, request_id, retry)
-        )[2]
 
     async def whereis(
         self, name: str, *, level: Level = "local", timeout: float | None = None

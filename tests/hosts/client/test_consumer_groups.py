@@ -279,7 +279,7 @@ async def test_a_backlog_comes_in_batches_and_in_order_around_slow_messages():
     async def handle(message):
         seen.append(message.value)
         if message.value % 70 == 10:
-            await asyncio.sleep(0.2)
+            await until(lambda: [one.attempts for one in open_claims(host) if one.lease] == [1])
 
     async with connected() as (host, client):
         await publish(host, *range(150))
