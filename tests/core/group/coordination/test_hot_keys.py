@@ -7,13 +7,14 @@ from unittest.mock import patch
 import pytest
 
 import quorate
-from quorate.core.group import read_modify_write, shared_updates, space_quota
+from quorate.core.group import read_modify_write, shared_updates
 from quorate.core.group.group import Group
 from quorate.core.group.guard_and_barrier_rows import Rows
 from quorate.core.group.guards.guard_state import GuardState
 from quorate.core.machine import commands, ops, request_ids
 from quorate.core.machine.kv import KvSpace
 from quorate.hosts.backup import erasure
+from quorate.hosts.datadir import data_growth
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, heal, scenario
 
@@ -91,7 +92,7 @@ async def test_request_ids_hold_across_an_upgrade(cluster, a, b, c):
 async def test_an_increment_counts_as_data_and_a_backup_keeps_its_result(cluster, a, b, c):
     await pause(1)
     command = commands.increment("n", 1000, ns="shop")
-    assert space_quota.adds_data(command) and request_ids.scope_of(command) == "shop"
+    assert b.runtime.group.space.adds_data(command) and request_ids.scope_of(command) == "shop"
     _, _, result = await b.runtime.group.propose(command, 0, None)
     assert result[1] and not erasure._has_value(result)
 
@@ -219,9 +220,9 @@ BUGS = [
         test_increments_have_the_results_of_earlier_releases,
     ),
     (
-        space_quota,
-        "_is_data",
-        lambda *_: False,
+        data_growth,
+        "is_internal",
+        lambda _: True,
         test_an_increment_counts_as_data_and_a_backup_keeps_its_result,
     ),
     (shared_updates, "update", read_modify_write.change, SHARING),
