@@ -6,14 +6,14 @@ and decodes them for reads, and keeps no state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, Literal, overload
 
 from quorate.core import codec, typed
 from quorate.core.background_calls import background, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
-from quorate.core.group import large_values
+from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
 from quorate.core.group.id_sequences import Numbers
 from quorate.core.group.idempotency import WriteKeywords
@@ -30,7 +30,7 @@ from quorate.core.group.kv_results import (
 from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.mirror import Followed, follow
 from quorate.core.group.namespaces import check_namespace, is_reserved
-from quorate.core.group.read_modify_write import change
+from quorate.core.group.read_modify_write import Target, change, modified
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
@@ -182,16 +182,12 @@ class KV:
             short, uploads, change["timeout"] = await self._prepare(command(0), change)
             size_bytes = sum(len(field) for field in short if isinstance(field, bytes))
             command = partial(_with_lease, short, uploads)
+        propose = self._proposer(key, size_bytes)
         if ttl is None:
-            return await self._change(key, command(lease_id(lease)), size_bytes, **change)
+            return await propose(command(lease_id(lease)), **change)
+        ttl_ms = check_ttl(ttl, lease_id(lease))
         return await write_with_ttl(
-            self._group,
-            self._ns,
-            key,
-            command,
-            partial(self._change, key, size_bytes=size_bytes),
-            ttl_ms=check_ttl(ttl, lease_id(lease)),
-            change=change,
+            self._group, self._ns, key, command, propose, ttl_ms=ttl_ms, change=change
         )
 
     def _needs_chunks(self, command: Command) -> bool:
@@ -206,23 +202,10 @@ class KV:
         self._group.once.name(change.get("request_id"), None)
         return await self._group.large.prepare(command, change.get("timeout"), retry)
 
-    async def _change(
-        self,
-        key: str,
-        command: Command,
-        size_bytes: int,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
-    ) -> Applied:
-        """Propose a command on `key`, under a request ID if the call has one or is retried."""
-        size_bytes += len(key)
-        if request_id is None and retry is None:
-            return await self._group.propose(command, size_bytes, timeout)
+    def _proposer(self, key: str, value_bytes: int = 0) -> Callable[..., Awaitable[Applied]]:
+        """Return a function that proposes a command on a key, given its `WriteKeywords`."""
         scope = f"kv\0{self._ns}\0{key}"
-        return await self._group.once.propose(
-            scope, command, size_bytes, timeout, request_id, retry
-        )
+        return partial(self._group.once.propose, scope, size_bytes=len(key) + value_bytes)
 
     async def delete(
         self,
@@ -251,7 +234,8 @@ class KV:
         """
         check_text(key)
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
-        index, term, answer = await self._change(key, command, 0, timeout, request_id, retry)
+        options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
+        index, term, answer = await self._proposer(key)(command, **options)
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
@@ -280,17 +264,12 @@ class KV:
             Unavailable: The cluster did not confirm a batch. Earlier batches remain deleted.
         """
         check_text(prefix, "a prefix")
+        command = commands.delete_prefix(prefix, self._ns)
+        options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
         deleted = step = 0
         while True:
             step += 1
-            index, term, answer = await self._change(
-                f"{prefix}\0{step}",
-                commands.delete_prefix(prefix, self._ns),
-                0,
-                timeout,
-                request_id,
-                retry,
-            )
+            index, term, answer = await self._proposer(f"{prefix}\0{step}")(command, **options)
             results.raise_for(answer, f"delete {prefix!r}*")
             deleted += answer[1]
             if not answer[2]:
@@ -408,7 +387,8 @@ class KV:
         """Atomically replace a key's value with `fn(value)`.
 
         The update starts again if another writer changes the key first, so `fn` can be called
-        several times. An exception from `fn` propagates to the caller.
+        several times. An exception from `fn` propagates to the caller. Calls of one process that
+        wait for the same key share one write, unless they have `request_id` or `retry`.
 
         Args:
             key: The key to update.
@@ -429,10 +409,12 @@ class KV:
             NotCommitted: Other writers kept changing the key until the deadline.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
-        key, kind = check_text(key), typed.check_type(type)
-        done = await change(
-            self._group, self._ns, key, fn, default, timeout, request_id, retry, ttl, kind
-        )
+        target = self._target(key, ttl)
+        modify = partial(modified, fn, default, typed.check_type(type), key)
+        if request_id is None and retry is None:
+            done = await shared_updates.update(self._group, target, modify, timeout)
+        else:
+            done = await change(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
 
     @resends_refusals
@@ -471,10 +453,12 @@ class KV:
                 )
             return number + by
 
-        done = await change(
-            self._group, self._ns, check_text(key), add, 0, timeout, request_id, retry, ttl
-        )
+        target, modify = self._target(key, ttl), partial(modified, add, 0, None, key)
+        done = await change(self._group, target, modify, timeout, request_id, retry, by)
         return int(done.value)
+
+    def _target(self, key: str, ttl: float | None) -> Target:
+        return Target(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
 
     def sequence(self, key: str, *, block: int = 100) -> Numbers:
         """Create a generator of numbers that are unique in the cluster.
@@ -534,21 +518,14 @@ class KV:
         if commands.has_ttl(command):
             command, timeout = await start_ttls(self._group, command, timeout)
         sent = commands.with_uploads(uploads, command) if uploads else command
-        if request_id is None and retry is None:
-            if commands.is_new(command):
-                commands.validate(command)
-                timeout = await self._group.once.prepare(timeout)
-            index, term, answer = await self._group.propose(sent, size_bytes, timeout)
-        else:
-            index, term, answer = await self._group.once.propose(
-                f"txn\0{self._ns}",
-                sent,
-                size_bytes,
-                timeout,
-                request_id,
-                retry,
-                shape=dsl.shape(command),
-            )
+        is_plain = request_id is None and retry is None
+        if is_plain and commands.is_new(command):
+            commands.validate(command)
+            timeout = await self._group.once.prepare(timeout)
+        shape = None if is_plain else dsl.shape(command)
+        index, term, answer = await self._group.once.propose(
+            f"txn\0{self._ns}", sent, size_bytes, timeout, request_id, retry, shape=shape
+        )
         results.raise_for(answer, "transaction")
         if has_large_results(answer):
             answer = await load_results(self._group.large, answer, whole_timeout)

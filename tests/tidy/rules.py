@@ -197,6 +197,7 @@ SHELLS: dict[str, str] = {
         for name in ("barriers", "mirror", "guard_and_barrier_rows", "id_sequences")
     },
     "core/group/history_reader.py": _CALLERS,
+    "core/group/shared_updates.py": _CALLERS,
     **{
         f"core/group/guards/{name}.py": _CALLERS
         for name in ("breaker", "circuit", "guard_state", "guards", "limit", "local_quota")
