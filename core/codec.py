@@ -13,6 +13,7 @@ thousand levels deep would crash the process.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from io import BytesIO
@@ -24,11 +25,13 @@ import cbor2
 from quorate.core.clock import fresh_random  # tidy-ok: the mark that tells leftover bytes
 from quorate.core.errors import Unreadable, UsageError  # tidy-ok: errors lie below everything
 from quorate.core.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
+from quorate.core.typed.exact_types import exact_form  # tidy-ok: as above
 from quorate.core.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
     INT_BITS_MAX,
     READ_DEPTH_MAX,
     SCALARS,
     VALUE_DEPTH_MAX,
+    VALUE_ITEMS_MAX,
     check_value,
     fits,
     is_odd_time,
@@ -168,6 +171,10 @@ def encode_value(value: object, *, depth_max: int = VALUE_DEPTH_MAX) -> bytes:
             or fits(value, depth_max)
         ):
             return _cbor_dumps(value)
+        with suppress(Exception):  # the general path finds another form, or the reason
+            plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)))
+            if fits(plain, depth_max - 1):  # a member of an enum counts as a level
+                return _cbor_dumps(plain)
         value = _plain(value, depth_max)
         data = recode(value)
         decode_value(data)

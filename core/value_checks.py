@@ -43,6 +43,7 @@ _LEVELS: Final[dict[type, int]] = {
     Decimal: 3,
 }
 """The most levels that a value of each type uses by itself, because the decoder counts tags."""
+_TEXT: Final = frozenset((str,))
 _KEYS: Final = SCALARS | {int, date, UUID}
 """Distinct keys of these types are still distinct after decoding."""
 _BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, date, Decimal, UUID)
@@ -85,31 +86,30 @@ def writable(text: str) -> str:
 
 def fits(value: object, depth_max: int) -> bool:
     """Return True if the value is certainly valid and plain. Otherwise, call `check_value`."""
-    level: list[object] = [value]
+    level: list[Any] = [value]
     items = 0
     for room in range(depth_max, -1, -1):
         below: list[object] = []
         for item in level:
-            kind = type(item)
+            kind: Any = type(item)  # pyright: ignore[reportUnknownVariableType]
             if kind is str:
                 continue
             if kind is dict:
-                mapping = cast("dict[object, object]", item)
-                below += mapping.values()
-                if not all(type(key) is str for key in mapping):
-                    if not _KEYS.issuperset(map(type, mapping)):
+                below += item.values()
+                if not _TEXT.issuperset(map(type, item)):
+                    if not _KEYS.issuperset(map(type, item)):
                         return False
-                    below += mapping
+                    below += item
             elif kind is list or kind is tuple:
-                below += cast("list[object]", item)
+                below += item
             elif kind is int:
-                bits = cast("int", item).bit_length()
+                bits = item.bit_length()
                 if bits > _PLAIN_INT_BITS and (bits > INT_BITS_MAX or not room):
                     return False
             elif (
                 _LEVELS.get(kind, _NO_LEVELS) > room
-                or (kind is datetime and is_odd_time(cast("datetime", item)))
-                or (kind is Decimal and _is_odd_number(cast("Decimal", item)))
+                or (kind is datetime and is_odd_time(item))
+                or (kind is Decimal and _is_odd_number(item))
             ):
                 return False
         items += len(below)

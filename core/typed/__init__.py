@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 
@@ -16,6 +17,7 @@ from quorate.core.errors import WrongType  # tidy-ok: errors lie below everythin
 from quorate.core.typed import deserialize
 from quorate.core.typed.compiler import Compiler
 from quorate.core.typed.discarded_fields import CompletedRead
+from quorate.core.typed.exact_types import Check, exact_check
 from quorate.core.typed.round_trip import Tolerance, difference
 from quorate.core.typed.serialize import Inspect, flatten
 from quorate.core.typed.type_hints import Hint, Scope
@@ -56,6 +58,8 @@ class Reader(NamedTuple):
     """The names in the annotation that do not exist at run time."""
     may_discard: bool = False
     """Whether `read` may build a class from a dict and ignore some of its keys."""
+    are_exact: Check | None = None
+    """Recognises values that need not be read back."""
 
     @classmethod
     def of(cls, function: Callable[[Any], Any]) -> Reader:
@@ -91,6 +95,9 @@ class Reader(NamedTuple):
             if type(value) is int and type(back) is float and back != value:
                 raise ValueError("the int has more digits than a float")
             return
+        with suppress(Exception):  # the general path finds the reason
+            if self.are_exact is not None and self.are_exact([value]):
+                return
         try:
             plain = _flatten(value, None)
         except (TypeError, ValueError):
@@ -214,4 +221,4 @@ def _compile(hint: Hint, *, for_call: bool) -> Reader:
         refuse = deserialize.instance(None, f"the annotation is not supported ({error!r:.200})")
         return Reader(refuse, converts=False, is_vague=True)
     converts, unresolved = compiler.converts, tuple(compiler.unresolved)
-    return Reader(compiled, converts, compiler.is_vague, unresolved, may_discard=converts)
+    return Reader(compiled, converts, compiler.is_vague, unresolved, converts, exact_check(hint))

@@ -5,15 +5,14 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime
-from decimal import Decimal
 from itertools import repeat
 from typing import Any, Final
-from uuid import UUID  # tidy-ok: the type only, no id is made here
 
 import msgspec
 
 from quorate.core.typed import pydantic_support
+from quorate.core.typed.exact_types import class_check
+from quorate.core.typed.round_trip import KEPT
 from quorate.core.typed.serialize import flatten, is_same, read_pydantic
 from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
 
@@ -22,9 +21,6 @@ Memo = dict[tuple[int, int], tuple[object, Any]]
 exponential time."""
 Read = Callable[[Any, Memo], Any]
 """Rebuilds a value. Raises `Mismatch`."""
-
-_KEPT: Final = (bytes, bytearray, datetime, date, Decimal, UUID)
-"""Types that msgspec must not parse from strings, because they are plain already."""
 
 
 class Mismatch(ValueError):
@@ -81,7 +77,7 @@ def native(annotation: Any) -> Read:
 
     def read(value: Any, memo: Memo) -> Any:
         try:
-            return msgspec.convert(value, annotation, builtin_types=_KEPT, dec_hook=read_pydantic)
+            return msgspec.convert(value, annotation, builtin_types=KEPT, dec_hook=read_pydantic)
         except Exception as error:  # a Struct's `__post_init__` is the program's own code
             reason, _, path = str(error).partition(" - at `$")
             raise Mismatch(reason, path.removesuffix("`")) from error
@@ -185,6 +181,7 @@ def dataclass(kind: Any, items: Mapping[str, Read], init_only: Sequence[str]) ->
     optional = [one for one in fields if (one.default, one.default_factory) != (missing, missing)]
     required = [one.name for one in fields if one.init and one not in optional]
     derived = [one.name for one in fields if not one.init]
+    compiled = native(kind) if class_check(kind) and not init_only else None
 
     def build(given: dict[str, Any]) -> Any:
         made = kind.__new__(kind)
@@ -201,6 +198,9 @@ def dataclass(kind: Any, items: Mapping[str, Read], init_only: Sequence[str]) ->
         return made
 
     def read(value: Any, memo: Memo) -> Any:
+        if compiled is not None:
+            with suppress(Mismatch):  # the code below words the error
+                return compiled(value, memo)
         given = _fields(value, memo, items, required)
         try:
             return build(given)

@@ -15,6 +15,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from quorate.core.typed import pydantic_support
+from quorate.core.typed.exact_types import to_builtins
 from quorate.core.typed.round_trip import Tolerance, difference
 from quorate.core.typed.serialize import flatten
 from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
@@ -38,6 +39,9 @@ class CompletedRead(NamedTuple):
 
     def warn_of_discarded_fields(self) -> None:
         """Log the fields that the result lacks, unless they were logged before."""
+        with suppress(Exception):  # the result may be anything
+            if to_builtins(self.result) == self.plain:
+                return
         self._compare(self.plain, self.result, dict, "")
 
     def _compare(self, plain: Any, built: Any, owner: type[Any], prefix: str) -> None:

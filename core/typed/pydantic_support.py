@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import inspect
 from collections.abc import Callable, Iterator
 from functools import lru_cache
@@ -18,6 +19,10 @@ _DUMP_OPTIONS: Final[tuple[dict[str, Any], ...]] = tuple(
 """JSON mode covers paths, addresses and the like. `exclude_unset` covers defaults that validation
 would change."""
 _COMPUTED: Final = object()
+_METHODS: Final = ("__init__", "model_dump", "model_validate", "__get_pydantic_core_schema__")
+_OUTPUT_KEYS: Final = {"serialization", "serialization_exclude", "serialization_exclude_if"}
+_SHAPE_KEYS: Final = {"computed_fields", "post_init", "root_model", "serialize_by_alias"}
+"""With `_OUTPUT_KEYS`, the keys of a core schema by which a dump may differ from the fields."""
 
 
 @lru_cache(maxsize=1024)
@@ -33,6 +38,28 @@ def _by_name(kind: Any) -> dict[str, bool]:
     validate = kind.model_validate if is_model(kind) else _adapter(kind).validate_python
     known = "by_name" in inspect.signature(validate).parameters
     return {"by_name": True, "by_alias": True} if known else {}
+
+
+def dumps_its_fields(kind: Any) -> bool:
+    """Whether a model holds only its fields, and `model_dump()` returns them as they are."""
+    bases = (base for base in kind.__mro__[:-1] if base.__module__ != "pydantic.main")
+    is_custom = any(name in vars(base) for base in bases for name in _METHODS)
+    is_open = kind.model_config.get("extra") == "allow"
+    return not (is_custom or is_open or _changes_dump(dict(kind.__pydantic_core_schema__)))
+
+
+def _changes_dump(schema: Any) -> bool:
+    if schema.__class__ is dict:
+        return any(map(schema.get, _OUTPUT_KEYS | _SHAPE_KEYS)) or _changes_dump([*schema.values()])
+    return schema.__class__ is list and any(map(_changes_dump, schema))
+
+
+def checks_more_than_types(kind: Any) -> bool:
+    """Whether validation may refuse or change a model whose fields have their exact types."""
+    hooks = kind.__pydantic_decorators__
+    has_hooks = any(getattr(hooks, field.name) for field in dataclasses.fields(hooks))
+    has_rules = any(item.metadata or item.validation_alias for item in kind.model_fields.values())
+    return has_hooks or has_rules or not kind.model_config.keys() <= {"extra", "frozen", "title"}
 
 
 def serialisers(value: Any) -> Iterator[Callable[[], object]]:

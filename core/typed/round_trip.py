@@ -20,7 +20,9 @@ from quorate.core.value_checks import (  # tidy-ok: it classifies values for the
     is_model,
 )
 
-ATOMS: Final = SCALARS | {int, bytearray, datetime, date, Decimal, UUID}
+KEPT: Final = (bytes, bytearray, datetime, date, Decimal, UUID)
+"""Types that msgspec must not convert to or from strings, because they are plain already."""
+ATOMS: Final = SCALARS | {int, *KEPT}
 """Plain types without parts."""
 PLAIN: Final = ATOMS | {list, tuple, dict}
 _ABSENT: Final = object()

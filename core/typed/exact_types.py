@@ -1,0 +1,135 @@
+"""The fast path for values whose parts have exactly the types that their annotations name.
+
+Each annotation is compiled once into a check. A check takes a whole column, such as one field of
+all items of a list, so that the loops run in C. A value that passes survives a round trip, and
+msgspec takes it apart. Nothing is refused here: `serialize.py` decides on all other values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import fields
+from enum import Enum
+from functools import lru_cache, partial
+from inspect import getattr_static, isdatadescriptor, ismemberdescriptor
+from itertools import chain
+from operator import attrgetter
+from types import NoneType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin
+
+import msgspec
+
+from quorate.core.typed import pydantic_support
+from quorate.core.typed.round_trip import ATOMS, KEPT
+from quorate.core.typed.type_hints import Hint, Scope, class_hints
+from quorate.core.value_checks import SCALARS, is_model, is_plain  # tidy-ok: the codec's types
+
+Check = Callable[[list[Any]], bool]
+"""Returns True if all values of a column certainly survive. An exception counts as False."""
+
+to_builtins = partial(msgspec.to_builtins, builtin_types=KEPT, enc_hook=vars)
+_to_sorted = partial(to_builtins, order="deterministic")
+
+
+def exact_form(value: Any, budget: Iterator[int]) -> Any:
+    """Return what `as_plain` would, but leave a part as it is if it needs the general path.
+
+    Args:
+        value: Any value. Containers outside of objects keep their order.
+        budget: Yields once for each part that may be visited.
+
+    Raises:
+        Exception: The value needs the general path, which reports any error.
+    """
+    next(budget)
+    kind = value.__class__
+    if kind is dict:
+        return dict(zip(value, exact_form(list(value.values()), budget), strict=True))
+    is_sequence = kind is list or kind is tuple
+    column = value if is_sequence else [value]
+    if column and (check := class_check(column[0].__class__)) and check(column):
+        return _to_sorted(value)
+    return [exact_form(item, budget) for item in value] if is_sequence else value
+
+
+@lru_cache(maxsize=1024)
+def class_check(kind: type[Any]) -> Check | None:
+    """Return `exact_check` of a class."""
+    return exact_check(Hint(kind, Scope()))
+
+
+def exact_check(hint: Hint) -> Check | None:
+    """Compile an annotation. Returns None if its values always need the general path."""
+    with suppress(Exception):  # an annotation may be anything
+        return _compile(hint, ())
+    return None
+
+
+def _compile(hint: Hint, outer: tuple[type[Any], ...]) -> Check:
+    """Compile a part of the classes `outer`. Raises `TypeError` if it is not supported."""
+    annotation, scope = hint = hint.evaluated()
+    kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if kind is Any and outer:
+        return is_plain
+    if kind in (Union, UnionType):
+        if (members := set(arguments)) <= SCALARS | {int}:
+            return lambda column: members.issuperset(map(type, column))
+        (member,) = members - {NoneType}
+        present = _compile(Hint(member, scope), outer)
+        return lambda column: present([value for value in column if value is not None])
+    if kind is Literal or issubclass(kind, Enum):
+        options = {(option.__class__, option) for option in arguments or kind}
+        forms = list(arguments) or [member.value for member in kind]
+        if (
+            not {str, int}.issuperset(map(type, forms))
+            or to_builtins([*(arguments or kind)]) != forms
+        ):
+            raise TypeError("the options need the general path")
+        return lambda column: options.issuperset(zip(map(type, column), column, strict=True))
+    parts = _compile_parts(kind, hint, outer)
+    return lambda column: {kind}.issuperset(map(type, column)) and parts(column)
+
+
+def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...]) -> Check:
+    if kind in ATOMS - {bytearray}:
+        return lambda _: True
+    arguments = get_args(hint.annotation)
+    is_set = kind in (set, frozenset) and arguments[0] in (str, int)
+    if kind is list or is_set or (kind is tuple and arguments[1:] == (...,)):
+        items = _compile(hint.argument(0), outer)
+        return lambda column: items(list(chain(*column)))
+    if kind is dict and arguments[0] in (str, int):
+        keys, items = _compile(hint.argument(0), outer), _compile(hint.argument(1), outer)
+        return lambda rows: keys([*chain(*rows)]) and items([*chain(*map(dict.values, rows))])
+    hints = _field_hints(kind, outer)
+    checks = [(attrgetter(name), _compile(field, (*outer, kind))) for name, field in hints.items()]
+    is_validated = is_model(kind) and pydantic_support.checks_more_than_types(kind)
+
+    def check_objects(column: list[Any]) -> bool:
+        # `vars` also has cached properties, and whatever `model_copy(update=...)` was given.
+        if is_model(kind) and not {len(hints)}.issuperset(map(len, map(vars, column))):
+            return False
+        return all(check(list(map(field, column))) for field, check in checks)
+
+    def revalidate(column: list[Any]) -> bool:
+        plain = _to_sorted(column)  # a validator may change its input
+        back = [pydantic_support.validate(kind, item) for item in plain]
+        is_exact = {kind}.issuperset(map(type, back)) and check_objects(back)
+        return is_exact and _to_sorted(back) == plain == _to_sorted(column)
+
+    return lambda column: check_objects(column) and (not is_validated or revalidate(column))
+
+
+def _field_hints(kind: Any, outer: tuple[type[Any], ...]) -> dict[str, Hint]:
+    """Return the fields of a class that stores just them. Raises `TypeError` for any other."""
+    if kind in outer or kind.__new__ is not object.__new__ or hasattr(kind, "__post_init__"):
+        raise TypeError("the class is recursive, or runs code when it is read")
+    if is_model(kind) and pydantic_support.dumps_its_fields(kind):
+        return {name: Hint(field.annotation, Scope()) for name, field in kind.model_fields.items()}
+    hints, names = class_hints(kind, {}), [field.name for field in fields(kind)]
+    defaults = (getattr_static(kind, name, None) for name in names)
+    has_setter = any(isdatadescriptor(item) and not ismemberdescriptor(item) for item in defaults)
+    if has_setter or any(hasattr(owner, "__pydantic_validator__") for owner in (*outer, kind)):
+        raise TypeError("a descriptor or Pydantic builds the dataclass")
+    return {name: hints[name] for name in names}
