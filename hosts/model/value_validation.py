@@ -16,6 +16,10 @@ if TYPE_CHECKING:
 ID_BYTES_MAX: Final = 160
 VALUE_BYTES_MAX: Final = 1_000_000
 """The largest value in a row. Larger arguments, results and jobs are replaced by a reference."""
+RUN_ARGUMENTS: Final = "quorate.run.arguments"
+"""`id*` -> the arguments of a run, unless they are small. Its ending does not rewrite them."""
+ARGUMENTS_MARK: Final = b"\xfeargs"
+"""Precedes the key of such a row in `RunRow.body`. No CBOR item starts like it."""
 
 
 def check_id(id_: object, what: str = "a run ID", bytes_max: int = ID_BYTES_MAX) -> str:
@@ -54,9 +58,10 @@ def loaded(machine: Machine, data: bytes) -> bytes:
     Raises:
         NotCommitted: The row that held the reference was deleted some time ago.
     """
-    if not is_reference(data):
-        return data
-    if (value := machine.large_value(data)) is None:
+    if data.startswith(ARGUMENTS_MARK):
+        row = machine.kv_get(data.removeprefix(ARGUMENTS_MARK).decode(), RUN_ARGUMENTS)
+        return row.value if row else b""  # the run is being deleted
+    if (value := machine.large_value(data) if is_reference(data) else data) is None:
         raise NotCommitted("a large value was deleted while it was being read")
     return value
 

@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.function_refs import reference
-from quorate.hosts.agents.runs.rows import FOREVER_MS, WARNING, StepRow, kind_of
+from quorate.hosts.agents.runs.rows import BEGUN, FOREVER_MS, WARNING, StepRow, kind_of
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waits import Wait, Waits
@@ -94,6 +94,8 @@ class LiveExecutor:
     # --- starting ---------------------------------------------------------------------------------
 
     def prepare(self, marks: dict[str, bytes | None], expired_waits: list[Request]) -> bool:
+        if marks and marks.get(BEGUN) == self._journal.announced_code:
+            del marks[BEGUN]
         if not self._is_preparing and (marks or expired_waits or self._was_suspended):
             self._is_preparing = True
             self._spawn(self._prepare(marks, expired_waits))

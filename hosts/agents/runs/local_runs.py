@@ -27,18 +27,22 @@ from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.description import POSITIONS
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.replay.version_markers import first_row
 from quorate.hosts.agents.runs.retention import closing
 from quorate.hosts.agents.runs.reused_ids import warn_of_other_arguments
 from quorate.hosts.agents.runs.rows import (
+    BEGUN,
     MAIL,
     OVER,
     RUNS,
+    STEPS,
     RunRow,
     agent_and_id,
     open_key,
     opening,
     read_run,
     stamped,
+    step_key,
     waking,
 )
 from quorate.hosts.agents.runs.step_gate import StepGate
@@ -46,7 +50,12 @@ from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, check_id
+from quorate.hosts.model.value_validation import (
+    ARGUMENTS_MARK,
+    RUN_ARGUMENTS,
+    VALUE_BYTES_MAX,
+    check_id,
+)
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
@@ -59,6 +68,9 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
+START_ROWS_VERSION: Final = 10
+"""From this command version on, a start may write `~begun` and a row of arguments."""
+INLINE_ARGUMENTS_BYTES_MAX: Final = 1024
 IN_MEMORY_S: Final = 30.0
 """A run that only waits is unloaded after this long."""
 UNLOADS_AT_ONCE: Final = 50
@@ -143,21 +155,23 @@ class LocalRuns(Deliveries):
         is_old = group.machine.command_version < LINKS_VERSION
         run = RunRow(name, method, body, now_ms, now_ms, carried=capture(), predates_links=is_old)
         new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
-        at_ms, link = self.due_ms(delay_s), list[commands.Command]()
+        at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
         if parent is not None:
-            run, new, link = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
-        joining: list[commands.Command] = []
+            run, new, writes = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
+        if group.machine.command_version >= START_ROWS_VERSION:
+            writes += [] if key or delay_s else self._announce_code(id_, run)
+            if len(body) > INLINE_ARGUMENTS_BYTES_MAX:
+                writes.append(commands.put(f"{id_}*", body, ns=RUN_ARGUMENTS))
+                run = run._replace(body=ARGUMENTS_MARK + f"{id_}*".encode())
         if key:
             run = run._replace(
                 key=key, key_limit_runs=key_limit_runs or self._declared_limit(name, method)
             )
             new.append(concurrency_keys.same_place(id_, None))
         if key and not delay_s:
-            at_ms, joining = (
-                concurrency_keys.QUEUED_MS,
-                concurrency_keys.joining(group.machine, id_, run, next(self._ties)),
-            )
-        writes = [*opening(id_, run, at_ms), *joining, *link]
+            at_ms = concurrency_keys.QUEUED_MS
+            writes += concurrency_keys.joining(group.machine, id_, run, next(self._ties))
+        writes = [*opening(id_, run, at_ms), *writes]
         command = commands.txn(new, writes, [commands.get(id_, ns=RUNS)])
         if is_large:
             command = commands.with_uploads([body], command)
@@ -171,6 +185,14 @@ class LocalRuns(Deliveries):
             if parent is None:
                 await warn_of_other_arguments(self._context, id_, arguments, timeout)
         return id_
+
+    def _announce_code(self, id_: str, run: RunRow) -> list[commands.Command]:
+        """Return the write of `~begun`, if the agent has a host that can begin the run at once."""
+        agent, method = self._group.machine.agent(run.agent), self._method_of(run.agent, run.method)
+        if agent is None or not agent.lease or method is None:
+            return []
+        row = first_row(method.durable, agent.epoch, run.at_ms)
+        return [commands.put(step_key(id_, BEGUN), stamped(row.encode()), ns=STEPS)]
 
     def due_ms(self, delay_s: float) -> int:
         """Return the time at which a run with this delay begins."""

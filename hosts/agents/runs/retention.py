@@ -34,6 +34,7 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.model.envelope import error_parts
 from quorate.hosts.model.leader_task import LeaderTask
+from quorate.hosts.model.value_validation import RUN_ARGUMENTS
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command
@@ -53,7 +54,7 @@ if TYPE_CHECKING:
 
 ENDED: Final = "quorate.runs.ended"
 """The index of ended runs: `time of the end*id`."""
-PARTS: Final = (STEPS, MAIL, PIECES)
+PARTS: Final = (STEPS, MAIL, PIECES, RUN_ARGUMENTS)
 """The namespaces of the other rows of a run, whose keys start with `id*`."""
 KEPT_S: Final = 7 * 86_400.0
 """How long an ended run is retained by default."""

@@ -29,9 +29,7 @@ if TYPE_CHECKING:
 
 def has_other_arguments(machine: Machine, run: RunRow, body: bytes) -> bool:
     """Return whether a run is known to have been started with other arguments than `body`."""
-    if run.generation or not (run.body and body):
-        return False
-    if (stored := loaded(machine, run.body)) == body:
+    if run.generation or not body or (stored := loaded(machine, run.body)) in (b"", body):
         return False
     calls = sorted(map(decode_call, (stored, body)), key=lambda call: len(call[0]))
     (args, kwargs), (more_args, fewer_kwargs) = calls

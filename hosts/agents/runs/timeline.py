@@ -37,7 +37,7 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.model.envelope import decode_call, shortened_trace
-from quorate.hosts.model.value_validation import describe_large
+from quorate.hosts.model.value_validation import describe_large, loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -92,7 +92,7 @@ async def timeline_of(
             await asyncio.sleep(0)
     answer, is_cut = _value(run.answer, CALL_BYTES_MAX)
     return {
-        **_arguments(run.body),
+        **_arguments(group, run.body),
         "answer": answer,
         "answer_cut": is_cut,
         "delayed_until": None if rows else _delayed_until(group, id_, run),
@@ -281,12 +281,12 @@ def _value(data: bytes, bytes_max: int) -> tuple[Any, bool]:
         return f"it cannot be shown: {error}", True
 
 
-def _arguments(body: bytes) -> dict[str, Any]:
+def _arguments(group: Group, body: bytes) -> dict[str, Any]:
     """Decode a run's arguments. They are None if they were dropped to make room for the result."""
     if is_reference(body):
         return {"args": [describe_large(body)], "kwargs": {}, "args_cut": True}
     with suppress(QuorateError, ValueError):
-        args, kwargs = decode_call(body)
+        args, kwargs = decode_call(body := loaded(group.machine, body))
         if len(body) <= CALL_BYTES_MAX:
             return {"args": list(args), "kwargs": kwargs, "args_cut": False}
         return {

@@ -280,8 +280,10 @@ class Body:
             error = error_of(row.error)
             self._raised[id(error)] = error, row.number
             raise error
+        data, ahead, request.read_ahead = row.value, request.read_ahead, None
+        if ahead is not None and ahead[0] == data and not row.note:
+            return ahead[1]
         try:
-            data = row.value
             value = codec.decode_value(self._load(data) if len(data) == REFERENCE_BYTES else data)
             value = with_note(value, row.note)
             if row.note and request.call and request.call.is_internal:

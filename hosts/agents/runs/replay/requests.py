@@ -26,6 +26,8 @@ class Request(asyncio.Future[StepRow]):
     """The context in which a step is executed."""
     reader: Reader | None = None
     """Converts the plain result into its declared type."""
+    read_ahead: tuple[bytes, Any] | None = None
+    """The encoded result that `fits` has read, and its value, until the body takes it."""
     seconds: float | None = None
     asked_at = 0.0
     """When the body made the request, in monotonic seconds."""
@@ -68,7 +70,7 @@ class Request(asyncio.Future[StepRow]):
         if self.reader is None:
             return True
         try:
-            self.reader(codec.decode_value(value))
+            self.read_ahead = value, self.reader(codec.decode_value(value))
         except Exception:
             return False
         return True

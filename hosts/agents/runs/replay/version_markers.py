@@ -33,6 +33,12 @@ def _code_digest(code: CodeType | None) -> int:
     return digest(f"{code.co_code.hex()} {code.co_names} {simple_text(code.co_consts)}")
 
 
+def first_row(method: Any, epoch: int, now_ms: int) -> StepRow:
+    """Return the `~begun` row that a start writes, to save the first execution a commit."""
+    described = [_code_digest(getattr(inspect.unwrap(method), "__code__", None))]
+    return StepRow(1, now_ms, 0, "", codec.encode_value(described), place=epoch)
+
+
 class Patches:
     """The patches of one execution.
 
