@@ -48,7 +48,7 @@ def difference(given: Any, back: Any, allowed: Tolerance) -> str | None:
 def _difference(given: Any, back: Any, allowed: Tolerance) -> str | None:
     if given is back:
         return None
-    kind, other = _class_of(given), _class_of(back)
+    kind, other = class_of(given), class_of(back)
     if kind in ATOMS and kind is other:
         return None if given == back or (given != given and back != back) else _changed(given, back)
     if isinstance(given, Enum) and back is None:  # it cannot be told from a missing value
@@ -70,12 +70,13 @@ def _are(given: object, back: object, kinds: type[Any] | tuple[type[Any], ...]) 
     return isinstance(given, kinds) and isinstance(back, kinds)
 
 
-def _class_of(value: object) -> type[Any]:
+def class_of(value: object) -> type[Any]:
+    """Like `type`, with a result that type checkers know."""
     return type(value)
 
 
 def _is_equivalent(given: Any, back: Any, allowed: Tolerance) -> bool:
-    kind, other = _class_of(given), _class_of(back)
+    kind, other = class_of(given), class_of(back)
     if _are(given, back, Enum):
         return kind is other and given == back
     if given == back:
@@ -83,13 +84,13 @@ def _is_equivalent(given: Any, back: Any, allowed: Tolerance) -> bool:
     if not allowed.built or (kind is int and other is float):  # the float lost digits
         return False
     if kind in (set, frozenset) and other in (set, frozenset):
-        return len(given) == len(back) and PLAIN.issuperset(map(_class_of, given))
+        return len(given) == len(back) and PLAIN.issuperset(map(class_of, given))
     return kind in PLAIN or (other not in PLAIN and isinstance(given, dict | list))
 
 
 def _in_object(given: Any, back: Any, allowed: Tolerance) -> str | None:
-    kind = _class_of(given)
-    if pydantic_support.origin(kind) is not pydantic_support.origin(_class_of(back)):
+    kind = class_of(given)
+    if pydantic_support.origin(kind) is not pydantic_support.origin(class_of(back)):
         return _changed(given, back)
     inside = allowed._replace(flattened=allowed.flattened_fields)
     if is_model(kind):
@@ -112,7 +113,7 @@ def _fields_of(value: Any) -> dict[str, object]:
 
 def _in_sequence(given: Any, back: Any, allowed: Tolerance) -> str | None:
     if len(given) != len(back):  # a named tuple may gain its defaults
-        gained = allowed.built and len(given) < len(back) and _class_of(back) not in PLAIN
+        gained = allowed.built and len(given) < len(back) and class_of(back) not in PLAIN
         if not gained:
             return f" would have {len(back)} items instead of {len(given)}"
     for at, (ours, theirs) in enumerate(zip(given, back, strict=False)):
@@ -128,7 +129,7 @@ def _in_mapping(given: Any, back: Any, allowed: Tolerance) -> str | None:
         if key in back:
             if found := _difference(ours, back[key], allowed):
                 return f"[{key!r:.40}]{found}"
-        elif not (allowed.built if _class_of(key) in PLAIN else allowed.flattened):
+        elif not (allowed.built if class_of(key) in PLAIN else allowed.flattened):
             return f" would lose the key {key!r:.40}"
     return None
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from quorate.core.typed import pydantic_support
-from quorate.core.typed.round_trip import ATOMS, Tolerance, difference
+from quorate.core.typed.round_trip import ATOMS, Tolerance, class_of, difference
 from quorate.core.value_checks import check_value, has_naive_time, is_pydantic  # tidy-ok: types
 
 Inspect = Callable[[Any, Any], None]
@@ -40,7 +40,7 @@ def flatten(value: Any, inspect: Inspect | None = None, *, in_object: bool = Fal
         TypeError: A part has no plain form.
         ValueError: A part would not come back equal.
     """
-    kind = _class_of(value)
+    kind = class_of(value)
     if kind in ATOMS:
         return value
     if isinstance(value, Enum):
@@ -58,10 +58,6 @@ def flatten(value: Any, inspect: Inspect | None = None, *, in_object: bool = Fal
     if issubclass(kind, set | frozenset):
         return _flatten_set(value, inspect)
     return _flatten_other(value)
-
-
-def _class_of(value: object) -> type[Any]:
-    return type(value)
 
 
 def _flatten_other(value: object) -> object:
@@ -93,9 +89,9 @@ def _flatten_dict(value: Any, inspect: Inspect | None, *, in_object: bool) -> di
 
 
 def _hashable(key: Any) -> object:
-    if _class_of(key) is dict:
+    if class_of(key) is dict:
         raise TypeError("a dataclass or a model cannot be the key of a dict")
-    return tuple(map(_hashable, key)) if _class_of(key) is list else key
+    return tuple(map(_hashable, key)) if class_of(key) is list else key
 
 
 def _flatten_set(value: Any, inspect: Inspect | None) -> list[Any]:
@@ -160,8 +156,8 @@ def _gives(serialise: Callable[[], object], plain: object) -> bool:
 
 def is_same(ours: Any, theirs: Any) -> bool:
     """Whether two plain values are equal and of the same types throughout."""
-    kind = _class_of(ours)
-    if kind is not _class_of(theirs):
+    kind = class_of(ours)
+    if kind is not class_of(theirs):
         return kind is bytearray and ours == theirs
     if kind is dict:
         return ours.keys() == theirs.keys() and all(is_same(ours[k], theirs[k]) for k in ours)

@@ -7,9 +7,7 @@ its calls cost nothing extra.
 
 from __future__ import annotations
 
-from collections.abc import (
-    Callable,
-)
+from collections.abc import Callable
 from typing import Any, NamedTuple, get_origin
 
 from quorate.core import typed
