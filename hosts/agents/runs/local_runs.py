@@ -75,6 +75,8 @@ IN_MEMORY_S: Final = 30.0
 """A run that only waits is unloaded after this long."""
 UNLOADS_AT_ONCE: Final = 50
 """How many runs are considered for unloading before other work of the host gets its turn."""
+CLOSE_WITHIN_S: Final = 0.005
+"""How long the closing of an ended run waits to share a commit with the start of another."""
 CALL_S: Final = 5.0
 RECORD_S: Final = 1.0
 """How long an agent that leaves waits until the interruption of its steps is recorded."""
@@ -105,6 +107,7 @@ class LocalRuns(Deliveries):
         self._patches: dict[tuple[type, str], set[str]] = {}
         """The names that each durable method has passed to `patched` on this host."""
         self._resting: Timer | None = None
+        self._starting = asyncio.Event()
         self._ties = count()
         self._backoffs: dict[str, tuple[float, Timer]] = {}
         """Runs that could not continue -> (the last backoff, the timer of the next attempt)."""
@@ -176,6 +179,8 @@ class LocalRuns(Deliveries):
         if is_large:
             command = commands.with_uploads([body], command)
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
+        self._starting.set()
+        self._starting.clear()
         _, _, answer = await group.propose(command, size_bytes, timeout)
         _, is_new, found = results.raise_for(answer, f"start run {id_!r}")
         if not is_new and found[0] is None and parent is None:
@@ -370,7 +375,7 @@ class LocalRuns(Deliveries):
         if running.has_continued or running.journal.is_deleted:
             self._look_up(name, id_)
         elif run.status in OVER:
-            self._spawn(self._close(name, id_), f"close run {id_}")
+            self._spawn(self._close(name, id_, may_wait=not run.parent), f"close run {id_}")
         else:
             waits = run.suspended and not run.cancelled and not running.journal.was_woken()
             pause_s = min(SUSPENDED_MAX_S, max(AGAIN_S, 2 * pause_s)) if waits else AGAIN_S
@@ -391,8 +396,12 @@ class LocalRuns(Deliveries):
             self.schedule.add(name, id_, due_ms)
             self._check_soon()
 
-    async def _close(self, name: str, id_: str) -> None:
+    async def _close(self, name: str, id_: str, *, may_wait: bool = False) -> None:
         """Remove an ended run from the open runs. If that fails, the leader does it later."""
+        if may_wait:  # otherwise the caller's next start would queue behind this sync
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLOSE_WITHIN_S):
+                    await self._starting.wait()
         key = open_key(name, id_)
         record = self._group.machine.kv_get(key, OPEN_RUNS)
         run = self._group.machine.kv_get(id_, RUNS)
