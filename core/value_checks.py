@@ -43,7 +43,6 @@ _LEVELS: Final[dict[type, int]] = {
     Decimal: 3,
 }
 """The most levels that a value of each type uses by itself, because the decoder counts tags."""
-_TEXT: Final = frozenset((str,))
 _KEYS: Final = SCALARS | {int, date, UUID}
 """Distinct keys of these types are still distinct after decoding."""
 _BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, date, Decimal, UUID)
@@ -96,10 +95,11 @@ def fits(value: object, depth_max: int) -> bool:
                 continue
             if kind is dict:
                 below += item.values()
-                if not _TEXT.issuperset(map(type, item)):
-                    if not _KEYS.issuperset(map(type, item)):
-                        return False
-                    below += item
+                for key in item:
+                    if type(key) is not str:
+                        if type(key) not in _KEYS:
+                            return False
+                        below.append(key)
             elif kind is list or kind is tuple:
                 below += item
             elif kind is int:

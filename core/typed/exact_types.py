@@ -72,6 +72,10 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...]) -> Check:
     kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
     if kind is Any and outer:
         return is_plain
+    if kind is float:  # as in `total: float = 0`
+        return lambda column: all(
+            type(n) is float or (type(n) is int and n == float(n)) for n in column
+        )
     if kind in (Union, UnionType):
         if (members := set(arguments)) <= SCALARS | {int}:
             return lambda column: members.issuperset(map(type, column))
@@ -79,13 +83,11 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...]) -> Check:
         present = _compile(Hint(member, scope), outer)
         return lambda column: present([value for value in column if value is not None])
     if kind is Literal or issubclass(kind, Enum):
-        options = {(option.__class__, option) for option in arguments or kind}
-        forms = list(arguments) or [member.value for member in kind]
-        if (
-            not {str, int}.issuperset(map(type, forms))
-            or to_builtins([*(arguments or kind)]) != forms
-        ):
+        choices = list(arguments or kind)
+        forms = choices if arguments else [member.value for member in choices]
+        if not {str, int}.issuperset(map(type, forms)) or to_builtins(choices) != forms:
             raise TypeError("the options need the general path")
+        options = {(choice.__class__, choice) for choice in choices}
         return lambda column: options.issuperset(zip(map(type, column), column, strict=True))
     parts = _compile_parts(kind, hint, outer)
     return lambda column: {kind}.issuperset(map(type, column)) and parts(column)
