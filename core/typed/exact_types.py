@@ -82,8 +82,8 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...]) -> Check:
         (member,) = members - {NoneType}
         present = _compile(Hint(member, scope), outer)
         return lambda column: present([value for value in column if value is not None])
-    if kind is Literal or issubclass(kind, Enum):
-        choices = list(arguments or kind)
+    if kind is Literal or Enum in kind.__mro__:
+        choices = list[Any](arguments or annotation)
         forms = choices if arguments else [member.value for member in choices]
         if not {str, int}.issuperset(map(type, forms)) or to_builtins(choices) != forms:
             raise TypeError("the options need the general path")
@@ -103,7 +103,7 @@ def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...]) -> Check
         return lambda column: items(list(chain(*column)))
     if kind is dict and arguments[0] in (str, int):
         keys, items = _compile(hint.argument(0), outer), _compile(hint.argument(1), outer)
-        return lambda rows: keys([*chain(*rows)]) and items([*chain(*map(dict.values, rows))])
+        return lambda rows: keys([*chain(*rows)]) and items([*chain(*(r.values() for r in rows))])
     hints = _field_hints(kind, outer)
     checks = [(attrgetter(name), _compile(field, (*outer, kind))) for name, field in hints.items()]
     is_validated = is_model(kind) and pydantic_support.checks_more_than_types(kind)
