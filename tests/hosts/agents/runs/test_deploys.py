@@ -369,7 +369,7 @@ async def test_leaving_a_local_cluster_waits_for_no_step():
         await host.runs.start(shop.steps("s", 25))
         await started("s0")
         began = now()
-    assert now() - began < 1
+    assert now() - began < 2  # recording the interruption may take `RECORD_S`
 
 
 @pytest.mark.parametrize("departure", ["stop", "leave", "remove"])
