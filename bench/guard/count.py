@@ -7,6 +7,7 @@ in C (cbor2, hashes, copies), which `tools.commits` covers.
 from __future__ import annotations
 
 import asyncio
+import gc
 import platform
 import sys
 from collections.abc import Callable
@@ -38,6 +39,7 @@ class WorkCounter:
         self._spawner: CodeType = asyncio.BaseEventLoop.create_task.__code__
 
     def __enter__(self) -> WorkCounter:
+        gc.collect()  # finalising the garbage of earlier work would count too
         sys.settrace(self._on_call)
         return self
 
