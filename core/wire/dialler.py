@@ -55,7 +55,7 @@ class Resolver:
     async def _update(self, name: str) -> None:
         try:
             self._ips[name] = await self.look_up(name)
-        except (OSError, UnicodeError) as error:
+        except Exception as error:  # nobody awaits this task, so `resolve` reports it
             self._errors[name] = str(error)
             if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:
                 self._ips.pop(name, None)  # the addresses of a deleted name may have a new owner

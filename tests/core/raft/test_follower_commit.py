@@ -127,7 +127,8 @@ def test_a_safety_condition_holds_and_its_removal_is_caught(condition, monkeypat
     run_scenario(condition())
     cls, name, old, new = BUGS[condition]
     method, edited = getattr(cls, name), {}
-    exec(textwrap.dedent(inspect.getsource(method)).replace(old, new), method.__globals__, edited)
+    source = textwrap.dedent(inspect.getsource(method)).replace(old, new)
+    exec(source, method.__globals__, edited)  # tidy-ok: the project's own method
     monkeypatch.setattr(cls, name, edited[name])
     with pytest.raises(AssertionError):
         run_scenario(condition())
