@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import platform
 import shutil
-import socket
 import sysconfig
 import time
 from contextlib import suppress
@@ -33,9 +32,6 @@ LIBRARIES = (
 SYNCS_MAX = 400
 COMMITS_MAX = 400
 PROBE_S = 1.0
-ROUND_TRIPS = 200
-CONNECT_TIMEOUT_S = 2.0
-"""The timeout for the loopback probe's sockets."""
 BLOCK_BYTES = 4096
 MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 
@@ -48,7 +44,6 @@ def record(folder: Path, probe_s: float = PROBE_S) -> dict[str, Any]:
         "memory_bytes": psutil.virtual_memory().total,
         "kernel": platform.release(),
         "system": _system(),
-        "tcp_round_trip_us": tcp_round_trip_us(),
         "python": _python(),
         "libraries": {name: library_version(name) for name in LIBRARIES},
         "filesystem": filesystem(folder),
@@ -95,34 +90,6 @@ def lmdb_alone(folder: Path, seconds: float = PROBE_S) -> dict[str, Any]:
     environment.close()
     shutil.rmtree(path)
     return {**_percentiles(times, "commit"), "commits_per_s": len(times) / (sum(times) / 1e9)}
-
-
-def tcp_round_trip_us() -> float | None:
-    """Return the median round trip of one byte on loopback, in microseconds.
-
-    Both ends are in this process, so this is a lower bound for messages between hosts.
-    """
-    try:
-        with socket.create_server(("127.0.0.1", 0)) as server:
-            server.settimeout(CONNECT_TIMEOUT_S)
-            near = socket.create_connection(server.getsockname(), timeout=CONNECT_TIMEOUT_S)
-            far, _ = server.accept()
-            with near, far:
-                far.settimeout(CONNECT_TIMEOUT_S)
-                for end in (near, far):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                times = [_round_trip_ns(near, far) for _ in range(ROUND_TRIPS)]
-    except OSError:
-        return None
-    return Histogram.of(times).percentile(50) / 1000
-
-
-def _round_trip_ns(near: socket.socket, far: socket.socket) -> int:
-    began = time.perf_counter_ns()
-    near.sendall(b"x")
-    far.sendall(far.recv(1))
-    near.recv(1)
-    return time.perf_counter_ns() - began
 
 
 def filesystem(folder: Path) -> str | None:
