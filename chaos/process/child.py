@@ -25,7 +25,7 @@ from typing import Any
 from quorate.chaos.process import json_lines
 from quorate.chaos.process.environment import child_environment
 from quorate.chaos.process.errors import ChildFailed
-from quorate.core.tasks import shield
+from quorate.core.tasks import resolve, shield
 
 START_S = 30.0
 COMMAND_S = 30.0
@@ -174,8 +174,7 @@ class Child:
             self._last_error = f": {event.get('text')}"
         elif kind == "answer":
             reply = self._replies.get(event.get("id"))
-            if reply is not None and not reply.done():
-                reply.set_result(event)
+            resolve(reply, event)
         if self._on_event is not None:
             self._on_event(event)
 

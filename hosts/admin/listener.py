@@ -20,7 +20,7 @@ from aiohttp import web
 
 from quorate.core import platform
 from quorate.core.forks import keep_from_children
-from quorate.core.tasks import cancel_and_wait, start_task
+from quorate.core.tasks import cancel_and_wait, resolve, start_task
 from quorate.hosts.admin.connections import ClientConnections
 
 log = logging.getLogger("quorate.admin")
@@ -107,8 +107,7 @@ class HttpConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._client_connections.leave(self)
-        if self.gone is not None and not self.gone.done():
-            self.gone.set_result(None)
+        resolve(self.gone)
         self._handler.connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from quorate.core.clock import SystemClock
 from quorate.core.errors import ConfigError
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.tasks import cancel_and_wait, resolve
 from quorate.core.version import VERSION
 from quorate.core.wire.address import is_loopback, join
 from quorate.core.wire.auth import ServerTls
@@ -147,8 +147,7 @@ class AdminServer:
                 )
                 return
             for gone in self.app[streams.WATCHES]:
-                if not gone.done():
-                    gone.set_result(None)
+                resolve(gone)
             await asyncio.sleep(DRAIN_POLL_S)
 
     async def close(self) -> None:

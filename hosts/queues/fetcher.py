@@ -20,7 +20,7 @@ from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
-from quorate.core.tasks import start_task
+from quorate.core.tasks import resolve, start_task
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
@@ -127,8 +127,7 @@ class JobFetcher:
 
     def wake(self, mode: int | None = None) -> None:
         """End the wait for a turn. With a `mode`, send such a take."""
-        if self._woken is not None and not self._woken.done():
-            self._woken.set_result(mode)
+        resolve(self._woken, mode)
 
     def on_connected(self) -> None:
         """Send a take, which releases an offer that was lost with the last connection."""
@@ -189,8 +188,7 @@ class JobFetcher:
         """Return how many workers want a job. Send them away if they may not start any."""
         if self._terms.process and not self._workers.is_open():
             for waiter in self._waiting:
-                if not waiter.done():
-                    waiter.set_result(None)
+                resolve(waiter)
             self._waiting.clear()
         return min(len(self._waiting), job_commands.JOBS_MAX)
 
@@ -325,5 +323,4 @@ class JobFetcher:
         elif reservation is not None:
             self._loop.call_soon(reservation.leave)
         for waiter, job in pairs:
-            if not waiter.done():
-                waiter.set_result(job)
+            resolve(waiter, job)

@@ -23,7 +23,7 @@ from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
-from quorate.core.tasks import start_task
+from quorate.core.tasks import resolve, start_task
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.call_user_code import abandoned_threads, call_function
 from quorate.hosts.model.durable import request_id
@@ -128,8 +128,7 @@ class _Attempt:
         self.renewing: asyncio.Task[None] | None = None
 
     def end(self) -> None:
-        if not self.ended.done():
-            self.ended.set_result(None)
+        resolve(self.ended)
 
 
 class Worker:

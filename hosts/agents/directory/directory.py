@@ -186,8 +186,7 @@ class Directory:
 
     def _wake(self, name: str) -> None:
         for waiter in self._waiters.pop(name, ()):
-            if not waiter.done():
-                waiter.set_result(None)
+            resolve(waiter)
 
     async def wait(self, name: str, until: float) -> bool:
         """Wait for the next change of the name or the hosts. Returns False at `until`

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Generator, Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError, Stopped
-from quorate.core.tasks import shield
+from quorate.core.tasks import resolve, shield
 from quorate.hosts.model.names import check_name
 
 if TYPE_CHECKING:
@@ -79,8 +79,7 @@ class Monitor:
 
     def end(self, reason: str) -> None:
         """Report the agent's death."""
-        if not self._future.done():
-            self._future.set_result(Exit(self.name, self.life, reason))
+        resolve(self._future, Exit(self.name, self.life, reason))
 
     def fail(self, error: QuorateError) -> None:
         if not self._future.done():

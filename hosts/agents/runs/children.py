@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from quorate.core import codec, tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
-from quorate.core.tasks import shield, start_task
+from quorate.core.tasks import retrieve_error, shield, start_task
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
@@ -153,8 +153,7 @@ class Children:
                 await self._repeat(attempt)
 
         def forget(task: asyncio.Task[None]) -> None:
-            if not task.cancelled():
-                task.exception()
+            retrieve_error(task)
             if self.pending.get(name) is task:
                 del self.pending[name]
 
