@@ -50,22 +50,18 @@ class HoldingWorkload(Workload):
         await claim.__aexit__(None, None, None)
 
     def check(self, history: History) -> Verdict:
-        return check_holding(history)
-
-
-def check_holding(history: History) -> Verdict:
-    """Check `acquire` (result: the token) and `believe` (value: the token; result: still held)."""
-    found: list[Anomaly] = []
-    grants = [op for op in history.operations if op.f == "acquire" and op.outcome == "ok"]
-    believes = [op for op in history.operations if op.f == "believe" and op.outcome == "ok"]
-    for op, grant in with_highest_grant(believes, grants):
-        if op.result and grant.result > op.value:
-            text = (
-                f"{op.key!r}: {op.where} on {op.host} still considers the lock held with token "
-                f"{op.value}, after {grant.result} was granted on {grant.host} ({grant.where})"
-            )
-            found.append(Anomaly("two-holders", text, (grant, op)))
-    return evaluated("holding", len(grants) + len(believes), found, history=history)
+        """Check `acquire` (result: the token) and `believe` (value: the token; result: held)."""
+        found: list[Anomaly] = []
+        grants = [op for op in history.operations if op.f == "acquire" and op.outcome == "ok"]
+        believes = [op for op in history.operations if op.f == "believe" and op.outcome == "ok"]
+        for op, grant in with_highest_grant(believes, grants):
+            if op.result and grant.result > op.value:
+                text = (
+                    f"{op.key!r}: {op.where} on {op.host} still considers the lock held with token "
+                    f"{op.value}, after {grant.result} was granted on {grant.host} ({grant.where})"
+                )
+                found.append(Anomaly("two-holders", text, (grant, op)))
+        return evaluated("holding", len(grants) + len(believes), found, history=history)
 
 
 class RemovingWorkload(Workload):
@@ -140,27 +136,25 @@ class CountingWorkload(Workload):
             op.ok([[record.key.removeprefix("count/"), record.version] for record in found])
 
     def check(self, history: History) -> Verdict:
-        return check_counting(history)
-
-
-def check_counting(history: History) -> Verdict:
-    """Check `put` (key: the only writer) and `final` (result: pairs of writer and version)."""
-    puts: dict[Any, list[Operation]] = {}
-    found: list[Anomaly] = []
-    for op in history.operations:
-        if op.f == "put" and op.outcome != "fail":
-            puts.setdefault(op.key, []).append(op)
-    finals = [op for op in history.operations if op.f == "final" and op.outcome == "ok"]
-    for final in finals:
-        for writer, version in final.result:
-            ops = puts.get(writer, [])
-            acknowledged = sum(op.outcome == "ok" for op in ops)
-            if version > len(ops):
-                text = f"the key of {writer} was written {version} times, by {len(ops)} writes"
-                found.append(Anomaly("done-twice", text, (final,)))
-            elif version < acknowledged:
-                text = f"the key of {writer} was written {version} times; {acknowledged} are known"
-                found.append(Anomaly("lost-write", text, (final,)))
-    doubts = [] if finals else ["no final read succeeded"]
-    count = sum(map(len, puts.values()))
-    return evaluated("counting", count, found, history=history, unknown=doubts)
+        """Check `put` (key: the only writer) and `final` (result: pairs of writer and version)."""
+        puts: dict[Any, list[Operation]] = {}
+        found: list[Anomaly] = []
+        for op in history.operations:
+            if op.f == "put" and op.outcome != "fail":
+                puts.setdefault(op.key, []).append(op)
+        finals = [op for op in history.operations if op.f == "final" and op.outcome == "ok"]
+        for final in finals:
+            for writer, version in final.result:
+                ops = puts.get(writer, [])
+                acknowledged = sum(op.outcome == "ok" for op in ops)
+                if version > len(ops):
+                    text = f"the key of {writer} was written {version} times, by {len(ops)} writes"
+                    found.append(Anomaly("done-twice", text, (final,)))
+                elif version < acknowledged:
+                    text = (
+                        f"the key of {writer} was written {version} times; {acknowledged} are known"
+                    )
+                    found.append(Anomaly("lost-write", text, (final,)))
+        doubts = [] if finals else ["no final read succeeded"]
+        count = sum(map(len, puts.values()))
+        return evaluated("counting", count, found, history=history, unknown=doubts)

@@ -84,7 +84,34 @@ class JobsWorkload(Workload):
         await job_options.read_stored(client)
 
     def check(self, history: History) -> Verdict:
-        return check_jobs(history)
+        """Check `put`, `take` and `done` (key: the job; value: the token) against `ends`."""
+        answered = [op for op in history.operations if op.outcome == "ok"]
+        put, taken, done = (
+            [(str(op.key), op.value) for op in answered if op.f == f]
+            for f in ("put", "take", "done")
+        )
+        reads = [op for op in answered if op.f == "ends"]
+        found = [
+            Anomaly("job", t, (op,))
+            for op in reads
+            for t in evaluate(dict(put), taken, done, op.result)
+        ]
+        stored = [op for op in answered if op.f == "stored"]
+        found += (
+            Anomaly("job", t, (op,))
+            for op in stored
+            for t in job_options.evaluate(answered, op.result)
+        )
+        for read in reads:
+            found += failed_but_applied(history, "put", lambda op: op.key, read.result)
+            found += failed_but_applied(
+                history, "done", lambda op: (op.key, op.value), read.result.items()
+            )
+        for read in stored:
+            keyed = set(read.result[job_options.KEYED])
+            found += failed_but_applied(history, "put-many", lambda op: f"{op.key}:0", keyed)
+        doubts = [] if reads and stored else ["the final state of the jobs could not be read"]
+        return evaluated("jobs", len(put), found, history=history, unknown=doubts)
 
 
 def _queue(client: Client) -> Queue[Any]:
@@ -139,34 +166,6 @@ async def _final_results(client: Client) -> dict[str, int | None] | None:
             if latest != ends:
                 ends, changed_at = latest, client.now()
     return ends
-
-
-def check_jobs(history: History) -> Verdict:
-    """Check `put`, `take` and `done` (key: the job; value: the token) against `ends`."""
-    answered = [op for op in history.operations if op.outcome == "ok"]
-    put, taken, done = (
-        [(str(op.key), op.value) for op in answered if op.f == f] for f in ("put", "take", "done")
-    )
-    reads = [op for op in answered if op.f == "ends"]
-    found = [
-        Anomaly("job", t, (op,))
-        for op in reads
-        for t in evaluate(dict(put), taken, done, op.result)
-    ]
-    stored = [op for op in answered if op.f == "stored"]
-    found += (
-        Anomaly("job", t, (op,)) for op in stored for t in job_options.evaluate(answered, op.result)
-    )
-    for read in reads:
-        found += failed_but_applied(history, "put", lambda op: op.key, read.result)
-        found += failed_but_applied(
-            history, "done", lambda op: (op.key, op.value), read.result.items()
-        )
-    for read in stored:
-        keyed = set(read.result[job_options.KEYED])
-        found += failed_but_applied(history, "put-many", lambda op: f"{op.key}:0", keyed)
-    doubts = [] if reads and stored else ["the final state of the jobs could not be read"]
-    return evaluated("jobs", len(put), found, history=history, unknown=doubts)
 
 
 def evaluate(

@@ -92,23 +92,19 @@ class QueueWorkload(Workload):
                 op.ok(rows)
 
     def check(self, history: History) -> Verdict:
-        return check_queues(history)
-
-
-def check_queues(history: History) -> Verdict:
-    """Check `push` (key: the agent; value: [sender, number]) and `final` (result: the rows)."""
-    pushes: dict[Key, dict[tuple[str, int], Operation]] = {}
-    found: list[Anomaly] = []
-    finals: dict[Key, Operation] = {}
-    for op in history.operations:
-        if op.f == "push":
-            pushes.setdefault(op.key, {})[str(op.value[0]), int(op.value[1])] = op
-        elif op.f == "final" and op.outcome == "ok":
-            finals[op.key] = op
-    for key, final in finals.items():
-        found += _wrong(key, final, pushes.get(key, {}))
-    doubts = [f"{key!r} was not read in the end" for key in pushes if key not in finals]
-    return evaluated("queue", len(history.operations), found, history=history, unknown=doubts)
+        """Check `push` (key: the agent; value: [sender, number]) and `final` (result: the rows)."""
+        pushes: dict[Key, dict[tuple[str, int], Operation]] = {}
+        found: list[Anomaly] = []
+        finals: dict[Key, Operation] = {}
+        for op in history.operations:
+            if op.f == "push":
+                pushes.setdefault(op.key, {})[str(op.value[0]), int(op.value[1])] = op
+            elif op.f == "final" and op.outcome == "ok":
+                finals[op.key] = op
+        for key, final in finals.items():
+            found += _wrong(key, final, pushes.get(key, {}))
+        doubts = [f"{key!r} was not read in the end" for key in pushes if key not in finals]
+        return evaluated("queue", len(history.operations), found, history=history, unknown=doubts)
 
 
 def _wrong(key: Key, final: Operation, pushes: dict[tuple[str, int], Operation]) -> list[Anomaly]:

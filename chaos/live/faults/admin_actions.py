@@ -7,7 +7,6 @@ for operators: one change at a time, and a disk is erased only after its host ha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -196,12 +195,11 @@ class Drain(Fault):
         super().__init__()
         self._draining: asyncio.Task[dict[str, Any]] | None = None
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         host = scene.any_host()
         self.affected.hosts = [host]
         scene.cluster.inside.setdefault(host, set()).add("drain")
         self._draining = asyncio.ensure_future(scene.inject_fault(host, "drain"))
-        return self.affected.as_event()
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         task = self._draining

@@ -128,8 +128,8 @@ class Fault(ABC):
         self.affected = FaultTargets()
 
     @abstractmethod
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
-        """Inject the fault, and return the affected `hosts` and `pairs` with any parameters.
+    async def begin(self, scene: FaultContext) -> None:
+        """Inject the fault, and record its hosts, links and parameters in `affected`.
 
         Raises `LabError` if there is no target at the moment.
         """
@@ -153,10 +153,9 @@ class ActiveFault(Fault):
         self._task: asyncio.Task[None] | None = None
         self._last_error = ""
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         await self.choose(scene)
         self._task = asyncio.ensure_future(self._act(scene))
-        return self.affected.as_event()
 
     async def choose(self, scene: FaultContext) -> None:
         """Choose the targets. By default, they are all hosts."""

@@ -10,7 +10,7 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from random import Random
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults import partitions
@@ -77,7 +77,7 @@ class LinkFault(Fault):
     wants: ClassVar[str] = "any"
     """The host passed to `choose`: "leader", "often" (the leader half of the time) or "any"."""
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         cluster = scene.cluster
         match self.wants:
             case "leader":
@@ -103,7 +103,6 @@ class LinkFault(Fault):
         self.affected.hosts = [one] if self.wants != "any" else _touched_most(self._changes)
         kinds = sorted({condition.kind for condition in self._changes.values()})
         self.affected.facts = {"kinds": kinds}
-        return self.affected.as_event()
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         counters = await scene.cluster.counters()

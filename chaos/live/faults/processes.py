@@ -6,8 +6,6 @@ When a fault ends, stopped hosts restart on their unchanged disks, and paused ho
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from typing import Any
 
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
@@ -21,12 +19,11 @@ class Kill(Fault):
     does = "Kills one host, often the leader, with SIGKILL. It restarts when the fault ends."
     cannot = NO_POWER
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         host = await scene.leader_often()
         self.affected.hosts = [host]
         self.affected.facts = {"life": scene.cluster.lives(host)}
         await self.take_down(scene, host)
-        return self.affected.as_event()
 
     async def take_down(self, scene: FaultContext, host: str) -> None:
         await scene.cluster.kill(host)
@@ -56,11 +53,10 @@ class Pause(Fault):
     does = "Pauses one host with SIGSTOP until the fault ends. Its connections stay open."
     cannot = "The host's clocks keep running, whereas suspending a machine stops one of them."
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         host = await scene.leader_often()
         scene.cluster.pause(host)
         self.affected.hosts = [host]
-        return self.affected.as_event()
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
@@ -79,7 +75,7 @@ class RestartAll(Fault):
     does = "Kills all hosts at once with SIGKILL, and restarts them in a random order."
     cannot = NO_POWER
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         cluster = scene.cluster
         hosts = list(cluster.hosts)
         self.affected.hosts = hosts
@@ -91,7 +87,6 @@ class RestartAll(Fault):
             await cluster.start_host(host)
 
         await asyncio.gather(*(start(host, scene.rng.uniform(*DOWN_S)) for host in hosts))
-        return self.affected.as_event()
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         lives = self.affected.facts["lives"]
@@ -136,8 +131,8 @@ class NoFault(Fault):
     cannot = "It finds only bugs that need no fault."
     hosts_min = 1
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
-        return self.affected.as_event()
+    async def begin(self, scene: FaultContext) -> None:
+        return
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         return FaultEffect(True, "no effect expected")

@@ -6,7 +6,6 @@ disk and clock are unaffected. When a fault ends, a host that stopped because of
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -32,7 +31,7 @@ class InProcessFault(Fault):
         """Draw the fault's parameters, if it has any."""
         return {}
 
-    async def begin(self, scene: FaultContext) -> Mapping[str, Any]:
+    async def begin(self, scene: FaultContext) -> None:
         host = await scene.leader_often()
         self.affected.hosts = [host]
         self.affected.facts = {**self.details(scene), "life": scene.cluster.lives(host)}
@@ -41,7 +40,6 @@ class InProcessFault(Fault):
         details = {name: value for name, value in self.affected.facts.items() if name != "life"}
         scene.cluster.inside.setdefault(host, set()).add(self.name)
         await scene.inject_fault(host, self.name, **details)
-        return self.affected.as_event()
 
     async def shown(self, scene: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts

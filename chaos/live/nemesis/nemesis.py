@@ -91,7 +91,8 @@ class Nemesis:
                 one = _StartedFault(fault_of(name)(), self.now())
                 begun.append(one)
                 try:
-                    one.affected.update(await one.fault.begin(self._scene))
+                    await one.fault.begin(self._scene)
+                    one.affected.update(one.fault.affected.as_event())
                 except LabError as error:
                     self._report(one.fault, "skipped", one.at, one.affected, why=str(error))
                     continue

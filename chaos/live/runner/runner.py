@@ -28,6 +28,7 @@ from quorate.chaos.live.runner.output_files import conclude
 from quorate.chaos.live.runner.progress import Echo, Progress, quiet
 from quorate.chaos.live.runner.raft_invariants import RaftInvariants
 from quorate.chaos.process.errors import LabError
+from quorate.chaos.report.fault_spans import spans
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
@@ -328,7 +329,7 @@ class Run:
         return verdicts.summary(
             evaluated,
             per_s=per_s,
-            met_nobody=verdicts.missed(history, verdicts.fault_spans(self.faults)),
+            met_nobody=verdicts.missed(history, spans(self.faults)),
             against=reasons_against(self._plan, self.faults),
             doubts=self._doubts,
         )

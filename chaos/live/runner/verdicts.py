@@ -6,11 +6,12 @@ or a fault was ineffective; `unknown` for any doubt; otherwise `held`. Only `hel
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 from quorate.chaos.live.runner.options import OPERATIONS_PER_S_MIN, Word
+from quorate.chaos.report.fault_spans import Fault
 from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict
 
@@ -50,32 +51,18 @@ def check_hosts(errors: Sequence[tuple[str, str]]) -> list[Verdict]:
     return [Verdict("broken", "hosts", len(errors), found)] if found else []
 
 
-def fault_spans(events: Iterable[dict[str, Any]]) -> list[tuple[str, float, float]]:
-    """Return (name, begin, end) for each fault, in seconds. An unfinished fault ends at
-    infinity.
-    """
-    spans: list[tuple[str, float, float]] = []
-    running: dict[str, list[float]] = {}
-    for event in events:
-        name, t = str(event.get("name")), float(event.get("t", 0.0))
-        if event.get("phase") == "begin":
-            running.setdefault(name, []).append(t)
-        elif event.get("phase") == "end" and running.get(name):
-            spans.append((name, running[name].pop(0), t))
-    spans += [(name, begin, float("inf")) for name, begins in running.items() for begin in begins]
-    return sorted(spans, key=lambda span: span[1])
-
-
-def missed(history: History, spans: Sequence[tuple[str, float, float]]) -> list[str]:
+def missed(history: History, faults: Sequence[Fault]) -> list[str]:
     """Return the faults during which no operation was in flight."""
     times: list[tuple[float, float]] = []
     for op in history.operations:
         start = history.seconds(op.start)
         times.append((start, start if op.end is None else history.seconds(op.end)))
     return [
-        name
-        for name, begin, end in spans
-        if not any(start <= end and stop >= begin for start, stop in times)
+        fault.name
+        for fault in faults
+        if not any(
+            start <= fault.lasts_until(math.inf) and end >= fault.begin for start, end in times
+        )
     ]
 
 

@@ -13,7 +13,7 @@ from quorate.chaos.control.register import ControlRegister
 from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.mutants.find import first_seen, is_known
 from quorate.chaos.mutants.mutant import LiveTest
-from quorate.chaos.mutants.probes import check_counting, check_holding
+from quorate.chaos.mutants.probes import CountingWorkload, HoldingWorkload
 from quorate.consistency.check.history import Event, pair
 from quorate.consistency.check.jsonl import dump
 from quorate.consistency.check.verdict import Anomaly
@@ -33,8 +33,8 @@ def test_a_holder_that_outlasts_the_next_grant_is_found() -> None:
     second = done("b", 4, "acquire", "x", None, 7)
     late = done("a", 6, "believe", "x", 3, True)
     honest = done("a", 6, "believe", "x", 3, False)
-    assert check_holding(pair([*first, *belief, *second, *honest])).verdict == "held"
-    found = check_holding(pair([*first, *belief, *second, *late]))
+    assert HoldingWorkload().check(pair([*first, *belief, *second, *honest])).verdict == "held"
+    found = HoldingWorkload().check(pair([*first, *belief, *second, *late]))
     assert found.verdict == "broken"
     assert found.kinds == {"two-holders"}
 
@@ -43,15 +43,15 @@ def test_a_write_that_was_done_twice_is_counted() -> None:
     puts = [event for at in (0, 2, 4) for event in done("c", at, "put", "c", at, None)]
     for version, word in ((3, "held"), (4, "broken"), (2, "broken")):
         final = done("d", 6, "final", None, None, [["c", version]])
-        assert check_counting(pair([*puts, *final])).verdict == word, version
-    assert check_counting(pair(puts)).verdict == "unknown"
+        assert CountingWorkload().check(pair([*puts, *final])).verdict == word, version
+    assert CountingWorkload().check(pair(puts)).verdict == "unknown"
 
 
 def test_an_unknown_write_may_be_there_or_not() -> None:
     events = [*done("c", 0, "put", "c", 0, None), Event("invoke", "c", 2, "put", "c", 1)]
     for version in (1, 2):
         final = done("d", 3, "final", None, None, [["c", version]])
-        assert check_counting(pair([*events, *final])).verdict == "held", version
+        assert CountingWorkload().check(pair([*events, *final])).verdict == "held", version
 
 
 def test_the_first_counterexample_is_timed_from_the_first_operation(tmp_path: Any) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.chaos.workloads.queue import check_queues
+from quorate.chaos.workloads.queue import QueueWorkload
 from tests.chaos.workloads.written import Pen
 
 
@@ -35,10 +35,10 @@ def pushed() -> Pen:
 def test_violations_of_a_queue_are_found(rows: list[list[object] | None], kinds: set[str]) -> None:
     pen = pushed()
     pen.ok("f", "final", "q", None, rows)
-    found = check_queues(pen.history())
+    found = QueueWorkload().check(pen.history())
     assert found.kinds == kinds
     assert found.verdict == ("broken" if kinds else "held")
 
 
 def test_a_queue_that_was_not_read_is_unknown() -> None:
-    assert check_queues(pushed().history()).verdict == "unknown"
+    assert QueueWorkload().check(pushed().history()).verdict == "unknown"

@@ -32,7 +32,8 @@ def lived(name: str, cluster: FakeCluster, seed: int, hold_s: float = 4.0) -> Fa
 
     async def scenario() -> FaultEffect:
         scene, fault = scene_of(cluster, seed), fault_of(name)()
-        details = await fault.begin(scene)
+        await fault.begin(scene)
+        details = fault.affected.as_event()
         assert set(details["hosts"]) <= set(cluster.hosts)
         await asyncio.sleep(hold_s)  # tidy-ok: virtual time
         shown = await fault.shown(scene)
@@ -110,8 +111,10 @@ async def test_links_that_another_fault_cut_stay_its_own() -> None:
     cluster = FakeCluster()
     scene = scene_of(cluster)
     first, second = fault_of("isolate-leader")(), fault_of("slow")()
-    cut = await first.begin(scene)
-    slowed = await second.begin(scene)
+    await first.begin(scene)
+    cut = first.affected.as_event()
+    await second.begin(scene)
+    slowed = second.affected.as_event()
     assert not set(map(tuple, cut["pairs"])) & set(map(tuple, slowed["pairs"]))
     await second.end(scene)
     assert set(cluster.links.affected().values()) == {"black_hole"}

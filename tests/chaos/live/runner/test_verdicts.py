@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.live.runner import verdicts
+from quorate.chaos.report import fault_spans
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict
 from tests.chaos.workloads.written import Pen
@@ -66,8 +67,9 @@ def test_faults_are_spans_and_know_whether_they_met_anybody() -> None:
         {"name": "pause", "phase": "end", "t": 4.0},
         {"name": "kill", "phase": "begin", "t": 9.0},
     ]
-    spans = verdicts.fault_spans(events)
-    assert spans == [("halves", 0.001, 2.0), ("pause", 3.0, 4.0), ("kill", 9.0, float("inf"))]
+    spans = fault_spans.spans(events)
+    times = [(span.name, span.begin, span.end) for span in spans]
+    assert times == [("halves", 0.001, 2.0), ("pause", 3.0, 4.0), ("kill", 9.0, None)]
     assert verdicts.missed(pen.history(), spans) == ["pause"]
 
 
