@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
@@ -292,6 +292,22 @@ async def bind(loop: asyncio.AbstractEventLoop, listen: str, *, tls: bool) -> so
     return sock
 
 
+def accept_pending(
+    listening: socket.socket, on_error: Callable[[OSError], None]
+) -> Iterator[tuple[socket.socket, Any]]:
+    """Yield up to `ACCEPTS_PER_TURN_MAX` pending connections, each with its address."""
+    for _ in range(ACCEPTS_PER_TURN_MAX):
+        try:
+            yield listening.accept()
+        except (BlockingIOError, InterruptedError):
+            return
+        except ConnectionAbortedError:
+            continue
+        except OSError as error:  # EMFILE, ENFILE, ENOBUFS or ENOMEM: retry later
+            on_error(error)
+            return
+
+
 class Listener:
     """The listening socket.
 
@@ -314,16 +330,7 @@ class Listener:
 
     def on_acceptable(self) -> None:
         """Accept up to `ACCEPTS_PER_TURN_MAX` pending connections."""
-        for _ in range(ACCEPTS_PER_TURN_MAX):
-            try:
-                sock, _address = self._sock.accept()
-            except (BlockingIOError, InterruptedError):
-                return
-            except ConnectionAbortedError:
-                continue
-            except OSError as error:  # EMFILE, ENFILE, ENOBUFS or ENOMEM: retry later
-                self._pause(error)
-                return
+        for sock, _address in accept_pending(self._sock, self._pause):
             keep_from_children(sock)
             sock.setblocking(False)
             with suppress(OSError):

@@ -21,14 +21,13 @@ from aiohttp import web
 from quorate.core import platform
 from quorate.core.forks import keep_from_children
 from quorate.core.tasks import cancel_and_wait, resolve, start_task
+from quorate.core.wire.accept import ACCEPTS_PER_TURN_MAX, BACKLOG, accept_pending
 from quorate.hosts.admin.connections import ClientConnections
 
 log = logging.getLogger("quorate.admin")
 
-BACKLOG: Final = 128
 NOT_HERE: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 """`localhost` has two addresses, and a machine may support only one of them."""
-ACCEPTS_PER_TURN_MAX: Final = 16
 TLS_S: Final = 5.0
 """The timeout for the TLS handshake and for the TLS shutdown."""
 RETRY_S: Final = 0.2
@@ -154,16 +153,7 @@ class Listener:
         self._loop.add_reader(sock.fileno(), self._on_acceptable, sock)
 
     def _on_acceptable(self, listening: socket.socket) -> None:
-        for _ in range(ACCEPTS_PER_TURN_MAX):
-            try:
-                sock, address = listening.accept()
-            except (BlockingIOError, InterruptedError):
-                return
-            except ConnectionAbortedError:
-                continue
-            except OSError as error:  # EMFILE, ENFILE, ENOBUFS or ENOMEM: retry later.
-                self._pause(listening, error)
-                return
+        for sock, address in accept_pending(listening, lambda error: self._pause(listening, error)):
             if not self.client_connections.make_room():
                 sock.close()
                 self.on_refused(address, f"all {len(self.client_connections)} connections are busy")
