@@ -249,10 +249,6 @@ class LeaseKeeper:
             self._group.error_log.ended(SWEEP, error)
             self._sweeping = False
 
-    def remaining_s(self, lease: int) -> float | None:
-        """Return the lease's remaining time on the leader, and None on other hosts."""
-        return self._clock.remaining_s(lease, self._group.clock.monotonic())
-
     def stop(self) -> None:
         self._stopped = True
         self._active_term = 0

@@ -160,11 +160,6 @@ class LeaseClock:
         """Return when to call `due` next, at or before the first deadline."""
         return self._heap[0][0] if self._heap else None
 
-    def remaining_s(self, lease: int, now: float) -> float | None:
-        """Return the lease's remaining time by the leader's clock, or None if it is unknown."""
-        running = self._running.get(lease)
-        return None if running is None else max(0.0, running.deadline - now)
-
     def _start(
         self, lease: int, ttl_ms: int, generation: int, now: float
     ) -> tuple[float, int, int]:

@@ -110,8 +110,8 @@ async def test_a_lease_survives_a_change_of_the_leader() -> None:
         await mini.pass_time(3)
         assert not lease.lost
         assert b.machine.lease(lease.id) is not None
-        assert mini.hosts["a"].keeper.remaining_s(lease.id) is not None
-        assert mini.hosts["b"].keeper.remaining_s(lease.id) is None, "only the leader counts"
+        assert mini.hosts["a"].keeper.statistics()["leases_running"] == 1
+        assert mini.hosts["b"].keeper.statistics()["leases_running"] == 0, "only the leader counts"
 
 
 @pytest.mark.parametrize("injected", [False, True])

@@ -20,7 +20,7 @@ def test_a_lease_expires_after_its_ttl_and_keepalives_restart_it() -> None:
     assert clock.keepalive(1, 11.0)
     assert clock.next_due() is not None
     assert clock.due(12.0) == []
-    assert clock.remaining_s(1, 12.0) is not None
+    assert clock.statistics()["leases_running"] == 1
     assert clock.due(12.02) == [c.lease_expire(1, 7)]
 
 
