@@ -252,9 +252,9 @@ class PrematureTarget(MigrationTarget):
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
         done = await super()._prepare(name, life, kind, checkpoint)
         record = self.context.group.machine.agent(name)
-        if record is not None and name not in self.activations.live:
-            self.activations.bring_up(
-                record._replace(host=self.context.host_id, lease=self.lease.lease)
+        if record is not None and name not in self.parts.activations.live:
+            self.parts.activations.bring_up(
+                record._replace(host=self.context.host_id, lease=self.parts.lease.lease)
             )
         return done
 
@@ -263,7 +263,7 @@ class ResumingSource(MigrationSource):
     """The source resumes the agent once the target has the checkpoint."""
 
     async def _bind(self, record: AgentRecord, row: HostRow, until: float) -> AgentRecord:
-        activation = self.activations.live.get(record.name)
+        activation = self.parts.activations.live.get(record.name)
         if activation is not None:
             activation.take_back()
             activation.resume()

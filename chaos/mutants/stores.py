@@ -113,7 +113,7 @@ def pushes_before_sync(replica: StoreReplica) -> None:
 
 def takes_gaps(incoming: Any, peer: str, body: bytes, batch: Any, *, again: bool) -> bool:
     """A batch that follows a gap is accepted."""
-    knowledge = incoming.knowledge
+    knowledge = incoming.replica.knowledge
     seen = knowledge.seen
     if batch.actor in knowledge.actors and batch.prev > seen.get(batch.actor, 0):
         seen[batch.actor] = batch.prev

@@ -11,45 +11,37 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, cast
 
-from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.consistency.replica.local_writes import Writer
-from quorate.consistency.replica.outgoing import Send, UpdateSender, message
-from quorate.consistency.versions.hlc import ClockAhead, HybridClock
+from quorate.consistency.replica.outgoing import message
+from quorate.consistency.replica.parts import ReplicaParts
+from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core.codec import Malformed
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
+@dataclass(eq=False, repr=False)
 class ClockAgreement:
     """Compares this host's time with its peers'. `tell()` announces the time to all of them."""
 
-    hlc: HybridClock
-    config: ReplicaConfig
-    writer: Writer
-    outgoing: UpdateSender
-    now: Callable[[], float]
-    send: Send
+    replica: ReplicaParts
     tell: Callable[[], None]
-    has_peers: Callable[[], bool]
-    on_problem: Callable[[str], None]
 
     @property
     def is_refused(self) -> bool:
         """Whether most peers reject this host's stamps."""
-        return self.writer.clock_error is not None
+        return self.replica.writer.clock_error is not None
 
     def check(self) -> None:
         """Raise `ClockAhead` if most peers reject this host's stamps."""
-        if self.writer.clock_error is not None:
-            raise self.writer.clock_error
+        if self.replica.writer.clock_error is not None:
+            raise self.replica.writer.clock_error
 
     # --- the peers' clocks ------------------------------------------------------------------------
 
     def believes(self, peer: str, stamp: int) -> bool:
         """Advance the clock to `stamp`. Return False, and tell the peer, if it is too far ahead."""
         try:
-            self.hlc.observe(stamp)
+            self.replica.hlc.observe(stamp)
         except ClockAhead as error:
-            self.on_problem(f"updates of host {peer!r} are refused: {error}")
+            self.replica.hooks.on_problem(f"updates of host {peer!r} are refused: {error}")
             self._report_ahead(peer)
             return False
         return True
@@ -61,28 +53,29 @@ class ClockAgreement:
         time is close to this host's is no longer counted as rejecting it.
         """
         own_ms, wall_ms = _times_of(report)
-        self.outgoing.peer(peer).wall = wall_ms, self.now()
-        ahead_ms, drift_max_ms = own_ms - self.hlc.now_ms(), self.config.drift_max_ms
+        self.replica.outgoing.peer(peer).wall = wall_ms, self.replica.now()
+        ahead_ms = own_ms - self.replica.hlc.now_ms()
+        drift_max_ms = self.replica.config.drift_max_ms
         if ahead_ms > drift_max_ms and not self._agree(own_ms, wall_ms):
             self._report_ahead(peer)
         elif ahead_ms >= -drift_max_ms:
             self._no_longer_refused(peer)
 
     def _report_ahead(self, peer: str) -> None:
-        self.send(peer, message("ahead", w=self.hlc.times_ms()), False)
+        self.replica.send(peer, message("ahead", w=self.replica.hlc.times_ms()), False)
 
     # --- this host's clock ------------------------------------------------------------------------
 
     def on_ahead(self, peer: str, report: Any) -> None:
         """Handle a peer's report that this host's clock is ahead. Raises `Malformed`."""
         own_ms, wall_ms = _times_of(report)
-        known = self.outgoing.peer(peer)
-        self.outgoing.rewind(known)
+        known = self.replica.outgoing.peer(peer)
+        self.replica.outgoing.rewind(known)
         if self._agree(own_ms, wall_ms):
             return
-        known.hold_until = self.now() + self.config.clock_retry_s
-        if self.hlc.now_ms() - own_ms > self.config.drift_max_ms:
-            known.refuses_until = self.now() + 3 * self.config.clock_retry_s
+        known.hold_until = self.replica.now() + self.replica.config.clock_retry_s
+        if self.replica.hlc.now_ms() - own_ms > self.replica.config.drift_max_ms:
+            known.refuses_until = self.replica.now() + 3 * self.replica.config.clock_retry_s
         self.check_refusals(peer)
 
     def _agree(self, other_ms: int, other_wall_ms: int) -> bool:
@@ -90,32 +83,34 @@ class ClockAgreement:
 
         A correction cancels all earlier rejections and is announced to the peers.
         """
-        if not self.hlc.agree(other_ms, other_wall_ms):
+        if not self.replica.hlc.agree(other_ms, other_wall_ms):
             return False
-        self._no_longer_refused(*self.outgoing.peers)
+        self._no_longer_refused(*self.replica.outgoing.peers)
         self.tell()
         return True
 
     def _no_longer_refused(self, *peers: str) -> None:
         """Note that these peers' clocks agree with this host's again."""
-        if self.outgoing.forget_refusals(peers):
+        if self.replica.outgoing.forget_refusals(peers):
             self.check_refusals()
 
     def check_refusals(self, peer: str | None = None) -> None:
         """Reject local updates while most peers reject them. `peer` is the latest to do so."""
-        refusing, linked = self.outgoing.refusing()
-        if not linked and self.has_peers():
+        refusing, linked = self.replica.outgoing.refusing()
+        if not linked and self.replica.key_owners.others():
             return  # a partition says nothing about the clock, and only a peer can correct it
         if refusing * 2 <= linked:
-            self.writer.clock_error = None
-        elif self.writer.clock_error is None:
-            self.writer.clock_error = ClockAhead(
+            self.replica.writer.clock_error = None
+        elif self.replica.writer.clock_error is None:
+            self.replica.writer.clock_error = ClockAhead(
                 f"{refusing} of {linked} reachable hosts reject this host's updates because its "
                 "clock is too far ahead of theirs: correct the clock; nothing was changed"
             )
-            self.on_problem(str(self.writer.clock_error))
+            self.replica.hooks.on_problem(str(self.replica.writer.clock_error))
         elif peer is not None:
-            self.on_problem(f"host {peer!r} refuses this host's clock: it is too far ahead")
+            self.replica.hooks.on_problem(
+                f"host {peer!r} refuses this host's clock: it is too far ahead"
+            )
 
 
 def _times_of(report: Any) -> tuple[int, int]:

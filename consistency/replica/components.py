@@ -7,6 +7,7 @@ An update is applied in memory, logged, synced, acknowledged and then pushed. `W
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from typing import Any
 
 from quorate.consistency.replica.announcements import Announcements
@@ -64,8 +65,7 @@ class ReplicaComponents:
         self.config = config = config or ReplicaConfig()
         self.hooks = hooks
         self.send = send
-        self._now = clock.monotonic
-        self.now = clock.monotonic
+        self.now: Callable[[], float] = clock.monotonic
         self.scheduler = scheduler
         self.stopped = False
         self.deleted: set[str] = set()
@@ -129,51 +129,11 @@ class ReplicaComponents:
             on_fatal=self._on_fatal,
         )
         self.identity = Identity(log, self.log, rng, mark, restored=restored)
-        self.exchange = ExchangeStates(
-            key_states=self.key_states,
-            merger=self.merger,
-            unread=self.unread,
-            knowledge=self.knowledge,
-            key_owners=self.key_owners,
-            freshness=self.freshness,
-            writer=self.writer,
-            log=self.log,
-            flusher=self.flusher,
-            hlc=self.hlc,
-            scheduler=scheduler,
-            now=clock.monotonic,
-            config=config,
-            on_fresh=hooks.on_fresh,
-        )
-        self.rescans = Rescans(
-            key_owners=self.key_owners,
-            flusher=self.flusher,
-            writer=self.writer,
-            outgoing=self.outgoing,
-            plan_pump=self.plan_pump,
-        )
         self.holding = UpdateAssembler(config.parts_bytes_max)
-        self.announcements = Announcements(
-            identity=self.identity,
-            knowledge=self.knowledge,
-            writer=self.writer,
-            holding=self.holding,
-            key_owners=self.key_owners,
-            hlc=self.hlc,
-            config=config,
-            send=send,
-        )
-        self.clocks = ClockAgreement(
-            hlc=self.hlc,
-            config=config,
-            writer=self.writer,
-            outgoing=self.outgoing,
-            now=clock.monotonic,
-            send=send,
-            tell=lambda: self.announcements.tell(now=True),
-            has_peers=lambda: bool(self.key_owners.others()),
-            on_problem=hooks.on_problem,
-        )
+        self.exchange = ExchangeStates(self)
+        self.rescans = Rescans(self)
+        self.announcements = Announcements(self)
+        self.clocks = ClockAgreement(self, tell=lambda: self.announcements.tell(now=True))
         self.vouching = ActorSelector(
             host_id=host_id,
             identity=self.identity,
@@ -187,36 +147,13 @@ class ReplicaComponents:
             on_new_actor=self._announce_actor,
         )
         self.incoming = UpdateReceiver(
-            identity=self.identity,
-            knowledge=self.knowledge,
-            vouching=self.vouching,
-            merger=self.merger,
-            log=self.log,
-            flusher=self.flusher,
-            holding=self.holding,
-            outgoing=self.outgoing,
-            freshness=self.freshness,
-            announcements=self.announcements,
-            clocks=self.clocks,
-            rescans=self.rescans,
-            scheduler=scheduler,
-            send=send,
-            hooks=hooks,
-            on_acked=self._on_acked,
-            plan_pump=self.plan_pump,
+            self, self.vouching, self.announcements, self.clocks, self.rescans, self._on_acked
         )
         self._recover()
 
     def _recover(self) -> None:
         """Restore the replica from disk. Raises `CorruptStorage`."""
-        recovery = Recovery(
-            key_states=self.key_states,
-            log=self.log,
-            identity=self.identity,
-            knowledge=self.knowledge,
-            merger=self.merger,
-            join=self.exchange.replay,
-        )
+        recovery = Recovery(self, join=self.exchange.replay)
         mark, head, logged = recovery.run(self.host_id)
         self.vouching.begin(head, logged)
         self.flusher.flushed_group = mark.group

@@ -29,48 +29,31 @@ from typing import Any, cast
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.clock_agreement import ClockAgreement
-from quorate.consistency.replica.flusher import Flusher
-from quorate.consistency.replica.freshness import Freshness
-from quorate.consistency.replica.hooks import ReplicaHooks
-from quorate.consistency.replica.identity import ActorSelector, Identity
-from quorate.consistency.replica.large_updates import UpdateAssembler
+from quorate.consistency.replica.identity import ActorSelector
 from quorate.consistency.replica.log_resend import Rescans
-from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.outgoing import Send, UpdateSender, message
-from quorate.consistency.replica.progress import ReplicationProgress, Report
-from quorate.consistency.replica.redo_log import RedoLog
+from quorate.consistency.replica.outgoing import message
+from quorate.consistency.replica.parts import ReplicaParts
+from quorate.consistency.replica.progress import Report
 from quorate.consistency.replica.states import Vector, joined, vector_from
-from quorate.core.clock import Scheduler
 from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError
 
 _deps_of = itemgetter(batches.DEPS)
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
+@dataclass(eq=False, repr=False)
 class UpdateReceiver:
     """The receiving side of one replica.
 
-    `on_acked(peer, actor, upto)` reports an acknowledgement, and `plan_pump()` schedules a push.
+    `on_acked(peer, actor, upto)` reports an acknowledgement.
     """
 
-    identity: Identity
-    knowledge: ReplicationProgress
+    replica: ReplicaParts
     vouching: ActorSelector
-    merger: StateMerger
-    log: RedoLog
-    flusher: Flusher
-    holding: UpdateAssembler
-    outgoing: UpdateSender
-    freshness: Freshness
     announcements: Announcements
     clocks: ClockAgreement
     rescans: Rescans
-    scheduler: Scheduler
-    send: Send
-    hooks: ReplicaHooks
     on_acked: Callable[[str, int, int], None]
-    plan_pump: Callable[[], None]
 
     def __post_init__(self) -> None:
         self._acks: list[tuple[int, str, int, int]] = []
@@ -115,20 +98,21 @@ class UpdateReceiver:
         held = vector_from(parts.get("p", {}))
         highest = joined(joined(vector, held), vector_from(parts.get("s", {})))
         members = [str(member) for member in parts.get("m", ())]
-        actors = self.knowledge.actors
+        actors = self.replica.knowledge.actors
         for actor in heads:
             if actors.setdefault(actor, peer) != peer:
                 raise Malformed(f"host {peer!r} claims to be actor {actor} of {actors[actor]!r}")
         self.clocks.on_times(peer, parts["w"])
         self.vouching.on_hello(peer, highest, members)
-        self.knowledge.newest_epoch = max(self.knowledge.newest_epoch, int(parts.get("e", 0)))
-        own = {actor: vector.get(actor, 0) for actor in self.identity.own}
-        self.outgoing.on_hello(peer, own, held)
+        knowledge = self.replica.knowledge
+        knowledge.newest_epoch = max(knowledge.newest_epoch, int(parts.get("e", 0)))
+        own = {actor: vector.get(actor, 0) for actor in self.replica.identity.own}
+        self.replica.outgoing.on_hello(peer, own, held)
         # The acknowledgement may have been lost with the previous connection.
-        self.hooks.on_held(peer, own.get(self.identity.actor, 0))
+        self.replica.hooks.on_held(peer, own.get(self.replica.identity.actor, 0))
         if not parts["r"]:
             self.announcements.greet(peer, reply=True)
-        self.plan_pump()
+        self.replica.plan_pump()
 
     def _on_push(self, peer: str, parts: dict[str, Any]) -> None:
         again = bool(parts.get("again"))
@@ -139,62 +123,65 @@ class UpdateReceiver:
                 raise Malformed("a push must hold batches")
             if not self._take(peer, body, batch, again=again):
                 return
-        self.freshness.on_seen()
-        self.hooks.on_fresh()
+        self.replica.freshness.on_seen()
+        self.replica.hooks.on_fresh()
 
     def _take(self, peer: str, body: bytes, batch: batches.Batch, *, again: bool) -> bool:
         """Merge and log one batch. Return False if it and the following batches are rejected."""
         actor = batch.actor
-        knowledge = self.knowledge
+        knowledge = self.replica.knowledge
         if knowledge.actors.get(actor) != peer:
             self._counts["unknown"] += 1
-            self.send(peer, message("who"), False)  # a push can overtake its actor's `hello`
+            # A push can overtake its actor's `hello`.
+            self.replica.send(peer, message("who"), False)
             return False
         seen = knowledge.seen.get(actor, 0)
-        came = self.holding.upto(actor, seen)
+        came = self.replica.holding.upto(actor, seen)
         if not again and batch.prev > came:
             self._counts["gaps"] += 1
-            self.send(peer, message("need", a=actor, s=seen, p=self.holding.vector()), False)
+            self.replica.send(
+                peer, message("need", a=actor, s=seen, p=self.replica.holding.vector()), False
+            )
             return False
         if not again and batch.upto <= came:
             self._counts["duplicates"] += 1
             applied = knowledge.applied.get(actor, 0)  # `seen` may include unsynced updates
             self._acks.append((0, peer, actor, min(batch.upto, applied)))
-            self.scheduler.call_soon(self.send_acks)
+            self.replica.scheduler.call_soon(self.send_acks)
             return True
         if not self.clocks.believes(peer, batch.stamp_max):
             self._counts["ahead"] += 1
             return False
-        group = self.log.group
+        group = self.replica.log.group
         if again:
             knowledge.saw_ahead({actor: batch.upto})
             self._join(body, batch, 0)
-        elif self.holding.keep(batch, body):
-            self.send(peer, message("parts", v=self.holding.vector()), False)
+        elif self.replica.holding.keep(batch, body):
+            self.replica.send(peer, message("parts", v=self.replica.holding.vector()), False)
             return True
         else:
-            for part in self.holding.take(actor):
+            for part in self.replica.holding.take(actor):
                 self._join(part, cast(batches.Batch, batches.decode_record(part)), seen)
             self._join(body, batch, seen)
             knowledge.saw(actor, batch.upto, group)
             self._acks.append((group, peer, actor, batch.upto))
-        self.flusher.plan()
+        self.replica.flusher.plan()
         return True
 
     def _join(self, body: bytes, batch: batches.Batch, seen: int) -> None:
         updates = batch.updates
         if updates and updates[0][batches.SEQ] <= seen:
             updates = [update for update in updates if update[batches.SEQ] > seen]
-        self.merger.apply_all(batch.actor, updates, self.log.group)
+        self.replica.merger.apply_all(batch.actor, updates, self.replica.log.group)
         for deps in filter(None, map(_deps_of, updates)):
-            self.knowledge.saw_ahead(deps)
-        self.log.append(body)
+            self.replica.knowledge.saw_ahead(deps)
+        self.replica.log.append(body)
         self._counts["batches"] += 1
         self._counts["updates"] += len(batch.updates)
 
     def send_acks(self) -> None:
         """Acknowledge the batches whose commit groups are now synced."""
-        synced = self.log.synced
+        synced = self.replica.log.synced
         ready: dict[str, Vector] = {}
         rest: list[tuple[int, str, int, int]] = []
         for row in self._acks:
@@ -205,68 +192,69 @@ class UpdateReceiver:
                 rest.append(row)
         self._acks = rest
         for peer, vector in ready.items():
-            self.send(peer, message("ack", v=vector), False)
+            self.replica.send(peer, message("ack", v=vector), False)
 
     def _on_ack(self, peer: str, parts: dict[str, Any]) -> None:
         self._acked(peer, vector_from(parts["v"]))
         if "unread" in parts:
             store, key, text = parts["unread"]
-            self.hooks.on_problem(
+            self.replica.hooks.on_problem(
                 f"store {store!r}, key {key!r}: host {peer!r} cannot read an update, and has "
                 f"quarantined it until that host is upgraded ({text})"
             )
 
     def _acked(self, peer: str, vector: Vector) -> None:
-        for actor in self.identity.own:
+        for actor in self.replica.identity.own:
             if actor in vector:
                 self.on_acked(peer, actor, vector[actor])
 
     def _on_parts(self, peer: str, parts: dict[str, Any]) -> None:
-        self.outgoing.on_parts(peer, vector_from(parts["v"]))
-        self.plan_pump()
+        self.replica.outgoing.on_parts(peer, vector_from(parts["v"]))
+        self.replica.plan_pump()
 
     def _on_know(self, peer: str, parts: dict[str, Any]) -> None:
         vector, heads = vector_from(parts["v"]), vector_from(parts["h"])
         if type(parts["e"]) is not int:
             raise Malformed("an epoch must be a number")
         self.clocks.on_times(peer, parts["w"])
-        self.knowledge.on_report(peer, Report(parts["e"], vector, heads))
-        self.knowledge.newest_epoch = max(self.knowledge.newest_epoch, parts["e"])
+        self.replica.knowledge.on_report(peer, Report(parts["e"], vector, heads))
+        self.replica.knowledge.newest_epoch = max(self.replica.knowledge.newest_epoch, parts["e"])
         self._acked(peer, vector)
 
     def _on_need(self, peer: str, parts: dict[str, Any]) -> None:
-        outgoing, actor = self.outgoing, parts["a"]
+        outgoing, actor = self.replica.outgoing, parts["a"]
         known = outgoing.peer(peer)
-        if actor in self.identity.own and type(parts["s"]) is int:
+        if actor in self.replica.identity.own and type(parts["s"]) is int:
             known.acked[actor] = parts["s"]
             known.parts = vector_from(parts.get("p", {}))
             outgoing.rewind(known)
-            self.hooks.on_held(peer, known.acked.get(self.identity.actor, 0))
-            self.plan_pump()
+            self.replica.hooks.on_held(peer, known.acked.get(self.replica.identity.actor, 0))
+            self.replica.plan_pump()
 
     def _on_gap(self, peer: str, parts: dict[str, Any]) -> None:
         """Acknowledge first, since the peer's view may be outdated, then repair if necessary."""
         actor = parts["a"]
-        applied = self.knowledge.applied.get(actor, 0)
+        applied = self.replica.knowledge.applied.get(actor, 0)
         if type(parts["h"]) is not int:
             raise Malformed("a gap message must give the last update's position")
         if applied:
-            self.send(peer, message("ack", v={actor: applied}), False)
+            self.replica.send(peer, message("ack", v={actor: applied}), False)
         if applied < parts["h"]:
-            self.hooks.on_gap(peer)
+            self.replica.hooks.on_gap(peer)
 
     def _on_ahead(self, peer: str, parts: dict[str, Any]) -> None:
         self.clocks.on_ahead(peer, parts["w"])
 
     def _on_probe(self, peer: str, parts: dict[str, Any]) -> None:
-        known_heads = self.knowledge.orphans(self.identity.own) | self.announcements.heads()
-        self.send(peer, message("heads", id=parts["id"], h=known_heads), False)
-        if self.outgoing.hurry(peer):
-            self.plan_pump()
+        orphans = self.replica.knowledge.orphans(self.replica.identity.own)
+        known_heads = orphans | self.announcements.heads()
+        self.replica.send(peer, message("heads", id=parts["id"], h=known_heads), False)
+        if self.replica.outgoing.hurry(peer):
+            self.replica.plan_pump()
 
     def _on_heads(self, peer: str, parts: dict[str, Any]) -> None:
-        self.freshness.on_heads(peer, parts["id"], vector_from(parts["h"]))
-        self.hooks.on_fresh()
+        self.replica.freshness.on_heads(peer, parts["id"], vector_from(parts["h"]))
+        self.replica.hooks.on_fresh()
 
     def _on_rescan(self, peer: str, parts: dict[str, Any]) -> None:
         if type(parts["epoch"]) is not int:

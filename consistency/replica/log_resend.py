@@ -10,21 +10,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from quorate.consistency.replica.flusher import Flusher
-from quorate.consistency.replica.key_owners import KeyOwners
-from quorate.consistency.replica.local_writes import Writer
-from quorate.consistency.replica.outgoing import UpdateSender
+from quorate.consistency.replica.parts import ReplicaParts
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
+@dataclass(eq=False, repr=False)
 class Rescans:
-    """The rescan requests of one replica. `plan_pump()` schedules a push."""
+    """The rescan requests of one replica."""
 
-    key_owners: KeyOwners
-    flusher: Flusher
-    writer: Writer
-    outgoing: UpdateSender
-    plan_pump: Callable[[], None]
+    replica: ReplicaParts
 
     def __post_init__(self) -> None:
         self._asked: dict[str, int] = {}
@@ -38,7 +31,7 @@ class Rescans:
 
     def start_ready(self) -> None:
         """Start the requested rescans whose ring this host now knows."""
-        ring = self.key_owners.ring
+        ring = self.replica.key_owners.ring
         epoch = 0 if ring is None else ring.epoch
         for peer, asked in list(self._asked.items()):
             if epoch >= asked:
@@ -59,9 +52,9 @@ class Rescans:
         if self.promised_epoch >= epoch:
             done()
         else:
-            self.flusher.flush(flushed)
+            self.replica.flusher.flush(flushed)
 
     def _start(self, peer: str, epoch: int) -> None:
-        self.writer.close_batch()
-        self.outgoing.start_rescan(peer, epoch)
-        self.plan_pump()
+        self.replica.writer.close_batch()
+        self.replica.outgoing.start_rescan(peer, epoch)
+        self.replica.plan_pump()

@@ -12,11 +12,9 @@ from typing import Any, NamedTuple
 
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.flusher import MARK, FlushCheckpoint
-from quorate.consistency.replica.identity import Identity
-from quorate.consistency.replica.key_states import META, KeyStates
-from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.progress import ReplicationProgress
-from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
+from quorate.consistency.replica.key_states import META
+from quorate.consistency.replica.parts import ReplicaParts
+from quorate.consistency.replica.redo_log import PLACE_BITS
 
 
 class RecoveredState(NamedTuple):
@@ -27,25 +25,21 @@ class RecoveredState(NamedTuple):
     logged: int
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
+@dataclass(eq=False, repr=False)
 class Recovery:
     """Replays the log. `join(store, key, state)` merges a logged state from an exchange."""
 
-    key_states: KeyStates
-    log: RedoLog
-    identity: Identity
-    knowledge: ReplicationProgress
-    merger: StateMerger
+    replica: ReplicaParts
     join: Callable[[str, str, Any], None]
 
     def __post_init__(self) -> None:
-        self._own = set(self.identity.own)
-        self._actor = self.identity.actor
+        self._own = set(self.replica.identity.own)
+        self._actor = self.replica.identity.actor
 
     def run(self, host_id: str) -> RecoveredState:
         """Load the mark and replay the log. Raises `CorruptStorage`."""
-        knowledge, merger, log = self.knowledge, self.merger, self.log
-        body = self.key_states.disk.get(META, MARK)
+        knowledge, merger, log = self.replica.knowledge, self.replica.merger, self.replica.log
+        body = self.replica.key_states.disk.get(META, MARK)
         mark = FlushCheckpoint(0, 0, {}, {}, {}) if body is None else FlushCheckpoint.decode(body)
         knowledge.seen.update(mark.applied)
         knowledge.actors.update(mark.actors)
@@ -69,15 +63,15 @@ class Recovery:
         group = position >> PLACE_BITS
         record = batches.decode_record(body)
         if isinstance(record, batches.Batch) and record.actor in self._own:
-            self.log.found_own(position, record.actor, record.prev, record.upto, len(body))
+            self.replica.log.found_own(position, record.actor, record.prev, record.upto, len(body))
         else:
-            self.log.found_foreign(position)
+            self.replica.log.found_foreign(position)
         if group <= flushed_group:
             return
-        knowledge = self.knowledge
+        knowledge = self.replica.knowledge
         if isinstance(record, batches.Batch):
             for update in record.updates:
-                self.merger.apply(record.actor, update, 0)
+                self.replica.merger.apply(record.actor, update, 0)
                 knowledge.saw_ahead(update[batches.DEPS] or {})
             if record.prev <= knowledge.seen.get(record.actor, 0):
                 knowledge.saw(record.actor, record.upto, group)

@@ -13,26 +13,17 @@ from typing import Any, cast
 
 from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica import batches
-from quorate.consistency.replica.definitions import ReplicaConfig, check_key, check_store_name
-from quorate.consistency.replica.flusher import Flusher
-from quorate.consistency.replica.freshness import Freshness
+from quorate.consistency.replica.definitions import check_key, check_store_name
 from quorate.consistency.replica.import_export import seen_by
-from quorate.consistency.replica.key_owners import KeyOwners
-from quorate.consistency.replica.key_states import KeyStates
 from quorate.consistency.replica.large_updates import StateAssembler
-from quorate.consistency.replica.local_writes import Writer
-from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.progress import ReplicationProgress
-from quorate.consistency.replica.quarantine import Quarantine
-from quorate.consistency.replica.redo_log import RedoLog
+from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.states import (
     KeyState,
     Vector,
     state_of,
     vector_from,
 )
-from quorate.consistency.versions.hlc import ClockAhead, HybridClock
-from quorate.core.clock import Scheduler
+from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError
 
@@ -40,29 +31,17 @@ ABSORB_ENTRIES_MAX = 100_000
 GONE = "gone"
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
+@dataclass(eq=False, repr=False)
 class ExchangeStates:
     """The side of a replica that exchanges use."""
 
-    key_states: KeyStates
-    merger: StateMerger
-    unread: Quarantine
-    knowledge: ReplicationProgress
-    key_owners: KeyOwners
-    freshness: Freshness
-    writer: Writer
-    log: RedoLog
-    flusher: Flusher
-    hlc: HybridClock
-    scheduler: Scheduler
-    now: Callable[[], float]
-    config: ReplicaConfig
-    on_fresh: Callable[[], None]
+    replica: ReplicaParts
 
     def __post_init__(self) -> None:
         self._done: list[tuple[int, Callable[[], None]]] = []
         """(commit group, callback to run once that group is synced)"""
-        self._staging = StateAssembler(self.config.parts_bytes_max, self.config.silence_s)
+        config = self.replica.config
+        self._staging = StateAssembler(config.parts_bytes_max, config.silence_s)
 
     def on_synced(self, group: int) -> None:
         """Run the callbacks that wait for commit groups up to `group`."""
@@ -73,8 +52,8 @@ class ExchangeStates:
         self, entry: list[Any], size_bytes: int, done: Callable[[AbsorbResult], None]
     ) -> None:
         """Buffer a part of a large state until the next `absorb` of its key."""
-        if self._staging.keep(entry, size_bytes, self.now()):
-            self.scheduler.call_soon(lambda: done(AbsorbResult()))
+        if self._staging.keep(entry, size_bytes, self.replica.now()):
+            self.replica.scheduler.call_soon(lambda: done(AbsorbResult()))
         else:
             self.absorb([entry], done)
 
@@ -88,7 +67,7 @@ class ExchangeStates:
         self.join_parts(self._staging.take(store, key))
 
     def join_old_parts(self) -> None:
-        self.join_parts(self._staging.take_old(self.now()))
+        self.join_parts(self._staging.take_old(self.replica.now()))
 
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Validate and merge states, and quarantine unreadable ones. Raises `UsageError`."""
@@ -113,32 +92,32 @@ class ExchangeStates:
             if not isinstance(state, dict):
                 stamp_max = max(stamp_max, state.stamp)
         try:
-            self.hlc.observe(stamp_max)
+            self.replica.hlc.observe(stamp_max)
         except ClockAhead as error:
             text = str(error)
-            self.scheduler.call_soon(lambda: done(AbsorbResult(0, [], {}, text)))
+            self.replica.scheduler.call_soon(lambda: done(AbsorbResult(0, [], {}, text)))
             return
-        group, changed = self.log.group, 0
+        group, changed = self.replica.log.group, 0
         gone: list[tuple[str, str]] = []
         logged: list[list[Any]] = []
         for entry, error in unread:
-            if self.unread.keep(entry[0], entry[1], 0, entry[2], error):
+            if self.replica.unread.keep(entry[0], entry[1], 0, entry[2], error):
                 logged.append(entry)
         for entry, state in taken:
             name, key, _ = entry
-            if not isinstance(state, dict) and self.merger.is_dead(name, key, state):
+            if not isinstance(state, dict) and self.replica.merger.is_dead(name, key, state):
                 gone.append((name, key))
             elif self.join(name, key, state, group):
                 changed += 1
                 logged.append(entry)
             if isinstance(state, dict) and self._can_adopt(state):
                 # so that a host with a stale copy cannot resurrect the key
-                self.merger.adopt(state)
+                self.replica.merger.adopt(state)
         result = AbsorbResult(changed, gone, self._cut_of(gone), None)
         if logged:
             for together in [[one] for one in logged] if has_parts else [logged]:
-                self.log.append(batches.encode_states(together))
-            self.flusher.plan()
+                self.replica.log.append(batches.encode_states(together))
+            self.replica.flusher.plan()
         self.barrier(lambda: done(result))  # states that were already here may also be unsynced
 
     def _can_adopt(self, cut: Vector) -> bool:
@@ -146,56 +125,56 @@ class ExchangeStates:
 
         With an outdated ring it may not: peers already leave out the keys that it no longer owns.
         """
-        knowledge = self.knowledge
-        return self.key_owners.epoch >= knowledge.newest_epoch and knowledge.covers(cut)
+        knowledge = self.replica.knowledge
+        return self.replica.key_owners.epoch >= knowledge.newest_epoch and knowledge.covers(cut)
 
     def _cut_of(self, gone: list[tuple[str, str]]) -> Vector:
         """Return the part of this host's cut that is valid for all of these keys."""
-        cut = self.merger.collected
+        cut = self.replica.merger.collected
         for name, key in gone:
-            held = self.key_states.store(name)
-            cut = self.merger.known_of(held, key, cut)
+            held = self.replica.key_states.store(name)
+            cut = self.replica.merger.known_of(held, key, cut)
         return dict(cut)
 
     def barrier(self, done: Callable[[], None]) -> None:
         """Call `done()` asynchronously, once everything that is now in memory is synced."""
-        self.writer.close_batch()
-        if self.log.idle:
-            self.scheduler.call_soon(done)
+        self.replica.writer.close_batch()
+        if self.replica.log.idle:
+            self.replica.scheduler.call_soon(done)
         else:
-            self._done.append((self.log.last_group, done))
+            self._done.append((self.replica.log.last_group, done))
 
     def replay(self, name: str, key: str, wire: Any) -> None:
         """Merge a state from the log during recovery."""
         try:
             self.join(name, key, state_or_cut(wire), 0)
         except UsageError as error:
-            self.unread.keep(name, key, 0, wire, error)
+            self.replica.unread.keep(name, key, 0, wire, error)
 
     def join(self, name: str, key: str, state: KeyState | Vector, group: int) -> bool:
-        merger = self.merger
+        merger = self.replica.merger
         if isinstance(state, dict):
             return merger.drop_dead(name, key, state, group)
-        self.knowledge.saw_ahead(seen_by(state))
+        self.replica.knowledge.saw_ahead(seen_by(state))
         return merger.join_state(name, key, state, group)
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
-        knowledge, group = self.knowledge, self.log.group
+        knowledge, group = self.replica.knowledge, self.replica.log.group
         notification = {
             actor: seq
             for actor, seq in vector.items()
-            if actor != self.writer.actor and seq > knowledge.seen.get(actor, 0)
+            if actor != self.replica.writer.actor and seq > knowledge.seen.get(actor, 0)
         }
         if not notification:
-            self.scheduler.call_soon(done)
+            self.replica.scheduler.call_soon(done)
             return
         for actor, seq in notification.items():
             knowledge.saw(actor, seq, group)
-        self.log.append(batches.encode_advance(notification))
+        self.replica.log.append(batches.encode_advance(notification))
         self._done.append((group, done))
-        self.freshness.on_seen()
-        self.on_fresh()
+        self.replica.freshness.on_seen()
+        self.replica.hooks.on_fresh()
 
 
 def state_or_cut(wire: Any) -> KeyState | Vector:

@@ -162,7 +162,7 @@ class StoreReplica(ReplicaComponents):
         return covered
 
     def _hurry_writers(self, vector: Mapping[int, int]) -> None:
-        now, knowledge = self._now(), self.knowledge
+        now, knowledge = self.now(), self.knowledge
         for actor, seq in vector.items():
             host = knowledge.actors.get(actor, self.host_id)
             if host == self.host_id or seq <= knowledge.seen.get(actor, 0):

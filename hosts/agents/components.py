@@ -86,10 +86,7 @@ class AgentComponents:
         self._add_places(context, check_hosts)
         self.rpc = AgentRpc(
             context,
-            hosts=self.hosts,
-            directory=self.directory,
-            lease=self.lease,
-            activations=self.activations,
+            self,
             supervisor=self.supervisor,
             goals=self.goals,
             is_moving=self.migration.is_moving,
@@ -98,11 +95,7 @@ class AgentComponents:
         )
         self.agents = Agents(
             context,
-            classes=self.classes,
-            bindings=self.bindings,
-            hosts=self.hosts,
-            directory=self.directory,
-            lease=self.lease,
+            self,
             calls=self.calls,
             dead_letters=lambda: [*self.dead_letters.all(), *self.durable_messages.dead_letters()],
             anonymous=self.anonymous,
@@ -152,37 +145,21 @@ class AgentComponents:
         self.outbox = Outbox(context, self.hosts.speaks)
         self.calls = Calls(
             context,
-            self.directory,
-            self.lease,
-            self.activations,
-            self.outbox,
-            self.classes,
-            dead_letters=self.dead_letters,
+            self,
             stand_in=lambda record: self.minority.stand_in(record),
             interceptor=proxy_interceptor,
         )
         self.inbox: Inbox = Inbox(
             context,
-            self.directory,
-            self.lease,
-            self.activations,
-            self.outbox,
+            self,
             self.calls,
-            on_dead=self.dead_letters.add,
             is_moving=lambda name: self.migration.is_moving(name),
             on_cancel=lambda parts: self.terms.on_cancel(parts),
             on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
         )
         self.streams = Streams(context, self.outbox, self.hosts.speaks)
-        self.terms = CallDeadlines(
-            context,
-            self.activations,
-            self.streams,
-            self.outbox,
-            self.inbox.forwards,
-            self.hosts.speaks,
-        )
-        self.deadlocks = DeadlockDetector(context, self.directory, self.activations)
+        self.terms = CallDeadlines(context, self, self.streams, self.inbox.forwards)
+        self.deadlocks = DeadlockDetector(context, self)
         self.anonymous = AnonymousAgents(self.classes, self.activations, self.calls)
 
     def _add_background_work(self, context: AgentContext, queues: Jobs, topics: Topics) -> None:
@@ -233,12 +210,7 @@ class AgentComponents:
         )
         self.migration = MigrationSource(
             context,
-            self.bindings,
-            directory=self.directory,
-            hosts=self.hosts,
-            lease=self.lease,
-            classes=self.classes,
-            activations=self.activations,
+            self,
             inbox=self.inbox,
             runs=self.local_runs,
             check_hosts=check_hosts,
@@ -246,13 +218,7 @@ class AgentComponents:
             carry=self.streams.carry,
         )
         self.activations.gates.append(self.migration.check)
-        self.migration_target = MigrationTarget(
-            context,
-            lease=self.lease,
-            classes=self.classes,
-            activations=self.activations,
-            cover=self.states.shared.cover,
-        )
+        self.migration_target = MigrationTarget(context, self)
         self.drain = Drain(
             context,
             lease=self.lease,
@@ -261,14 +227,7 @@ class AgentComponents:
             live=self.activations.live,
             running_steps=self.local_runs.gate.running,
         )
-        self.minority = Minority(
-            context,
-            directory=self.directory,
-            hosts=self.hosts,
-            lease=self.lease,
-            classes=self.classes,
-            activations=self.activations,
-        )
+        self.minority = Minority(context, self)
 
     def _reports(self) -> list[Any]:
         """Collect the reports of failovers, partitions and restores."""

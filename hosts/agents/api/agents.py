@@ -66,19 +66,16 @@ from quorate.hosts.topics.topic import Topic
 from quorate.hosts.topics.topics import Topics
 
 if TYPE_CHECKING:
-    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.api.peer_requests import AgentRpc
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.directory.hosts import AgentHosts
     from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.migration.source import MigrationSource
     from quorate.hosts.agents.ownership.ownership import Ownership
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.agents.placement.placement import Placement
     from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.model.classes import AgentClass, Classes
+    from quorate.hosts.model.classes import AgentClass
     from quorate.hosts.model.context import AgentContext
 
 A = TypeVar("A", bound=AgentHooks)
@@ -141,12 +138,8 @@ class Agents(PublicApi):
     def __init__(
         self,
         context: AgentContext,
+        parts: AgentParts,
         *,
-        classes: Classes,
-        bindings: Bindings,
-        hosts: AgentHosts,
-        directory: Directory,
-        lease: HostLease,
         calls: Calls,
         dead_letters: Callable[[], list[DeadLetter]],
         anonymous: AnonymousAgents,
@@ -162,11 +155,11 @@ class Agents(PublicApi):
         self._host_id = context.host_id
         self._group = context.group
         self._now = context.group.clock.monotonic
-        self._classes = classes
-        self._bindings = bindings
-        self._hosts = hosts
-        self._directory = directory
-        self._lease = lease
+        self._classes = parts.classes
+        self._bindings = parts.bindings
+        self._hosts = parts.hosts
+        self._directory = parts.directory
+        self._lease = parts.lease
         self._calls = calls
         self._dead_letters = dead_letters
         self._anonymous = anonymous

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core import codec
@@ -33,12 +33,9 @@ from quorate.hosts.model.lifecycle import Status
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.directory.hosts import AgentHosts
     from quorate.hosts.agents.health.monitor import HealthMonitor
     from quorate.hosts.agents.migration.drain import Drain
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 DESCRIBE: Final = "agent.describe"
@@ -65,11 +62,7 @@ class AgentRpc:
     """Sends this host's requests about agents, and answers those of other hosts."""
 
     context: AgentContext
-    _: KW_ONLY
-    hosts: AgentHosts
-    directory: Directory
-    lease: HostLease
-    activations: Activations
+    parts: AgentParts
     supervisor: HealthMonitor
     goals: LatencyTargets
     drainer: Drain
@@ -117,13 +110,13 @@ class AgentRpc:
         The copy may lack the requester's binding, or the end of a move away from this host that the
         target has already acknowledged.
         """
-        found = self.activations.live.get(name) or self.directory.lookup(name)
+        found = self.parts.activations.live.get(name) or self.parts.directory.lookup(name)
         if found is None or found.epoch < epoch or self.is_moving(name):
             await self._group.read_point("linearizable", None)
 
     async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
         await self._hear_of(name, epoch)
-        here = self.activations.live
+        here = self.parts.activations.live
         activation = here.get(name)
         shown: dict[str, Any]
         if activation is not None:
@@ -142,10 +135,10 @@ class AgentRpc:
             if hasattr(activation, "state"):
                 shown["state"] = activation.state.statistics()
         else:
-            record = self.directory.lookup(name)
+            record = self.parts.directory.lookup(name)
             if record is None:
                 return None
-            status = Status.PASSIVE.value if self.lease.covers(record) else "recovering"
+            status = Status.PASSIVE.value if self.parts.lease.covers(record) else "recovering"
             if record.status in ("failed", "starting"):
                 status = record.status
             shown = {"name": name, "status": status, "epoch": record.epoch, "life": record.life}
@@ -167,7 +160,7 @@ class AgentRpc:
 
     async def _inspect_state(self, name: str, epoch: int, limit: int) -> dict[str, Any]:
         await self._hear_of(name, epoch)
-        activation = self.activations.activation_for(name, epoch)
+        activation = self.parts.activations.activation_for(name, epoch)
         found: dict[str, Any] = {}
         ended: asyncio.Future[BaseException | None] = self.context.loop.create_future()
 
@@ -197,7 +190,7 @@ class AgentRpc:
 
         If that host cannot be reached, return anyway: its lease, or the deadline, is the bound.
         """
-        if not record.host or not self.directory.runs(record):
+        if not record.host or not self.parts.directory.runs(record):
             return
         with suppress(QuorateError):
             await self._ask(record.host, GONE, [record.name, record.life], until)
@@ -207,8 +200,8 @@ class AgentRpc:
         until = self._now() + GONE_TIMEOUT_S
 
         async def work() -> bool:
-            while (found := self.directory.lookup(name)) and found.life == life:
-                if not await self.directory.wait(name, until):
+            while (found := self.parts.directory.lookup(name)) and found.life == life:
+                if not await self.parts.directory.wait(name, until):
                     return False
             return True
 
@@ -236,8 +229,8 @@ class AgentRpc:
             )
         await host_overrides.store(self._group, host, change, self._left_s(until))
         # A host that has just died keeps its row until its lease ends.
-        while host in self.hosts.rows and not self._is_up(host):
-            if not await self.hosts.changed.wait(until):
+        while host in self.parts.hosts.rows and not self._is_up(host):
+            if not await self.parts.hosts.changed.wait(until):
                 raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
         if self._is_up(host):  # earlier releases take the values from the request
             await self._ask(host, SETTINGS, [given, self._left_ms(until), IS_STORED], until)
@@ -265,16 +258,16 @@ class AgentRpc:
 
     async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
         """Give a member that has just started, or just registered a class, time to announce it."""
-        context, row = self.context, self.hosts.get(host)
+        context, row = self.context, self.parts.hosts.get(host)
         if host not in context.members():
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
         if host not in self._awaited:
-            await self.hosts.changed.until(
+            await self.parts.hosts.changed.until(
                 lambda: host in self._awaited or context.is_up(host), connects_until
             )
             self._awaited.add(host)
-            self.hosts.changed.notify()
+            self.parts.hosts.changed.notify()
         if not self._is_up(host):
             return
         if row is None or row.classes.get(kind, 0) < version:
@@ -302,7 +295,7 @@ class AgentRpc:
                 await self.catch_up(until)
             else:  # the requester runs an earlier release, or changes nothing
                 await host_overrides.store(self._group, self._host_id, change, self._left_s(until))
-            await self.lease.tell(self._left_s(until))
+            await self.parts.lease.tell(self._left_s(until))
             return True
 
         self._answer(work(), reply)
@@ -315,7 +308,7 @@ class AgentRpc:
         seconds = self.context.settings.drain_timeout_s if timeout is None else timeout
         until = self._now() + self._group.seconds(seconds)
         await self.settings(host, {"draining": True}, seconds)
-        if host not in self.hosts.rows:
+        if host not in self.parts.hosts.rows:
             return 0
         with OutcomeTracker(may_be_applied=True):  # the host stays marked as draining
             if host == self._host_id:

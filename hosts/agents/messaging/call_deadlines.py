@@ -7,7 +7,6 @@ when the caller's host disconnects.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
@@ -21,10 +20,9 @@ from quorate.hosts.model.message import PATIENT
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.messaging.forwarding import ForwardingTable
-    from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.agents.messaging.streams import Streams
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
@@ -35,24 +33,18 @@ AS_ASKED: Final = 0
 
 
 class CallDeadlines:
-    """Applies the terms of one host's asks. `speaks(host)` returns a host's protocol version."""
+    """Applies the terms of one host's asks."""
 
     def __init__(
-        self,
-        context: AgentContext,
-        activations: Activations,
-        streams: Streams,
-        outbox: Outbox,
-        forwards: ForwardingTable,
-        speaks: Callable[[str], int],
+        self, context: AgentContext, parts: AgentParts, streams: Streams, forwards: ForwardingTable
     ) -> None:
         self._clock = context.group.clock.monotonic
-        self._live = activations.live
+        self._live = parts.activations.live
         self._streams = streams
-        self._outbox = outbox
-        self._keepalive = Keepalive(context, outbox)
+        self._outbox = parts.outbox
+        self._keepalive = Keepalive(context, parts.outbox)
         self._forwards = forwards
-        self._speaks = speaks
+        self._speaks = parts.hosts.speaks
         self._stoppable: dict[tuple[str, int], tuple[Activation, Message]] = {}
         """(the caller's host, the number of its ask) -> stoppable asks from other hosts."""
         self.stopped = 0

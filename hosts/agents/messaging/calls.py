@@ -30,9 +30,7 @@ from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
-from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
-from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, taken_out
 from quorate.hosts.agents.messaging.routing import MessageRouter
@@ -44,11 +42,8 @@ from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
-    from quorate.hosts.model.classes import Classes
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)
@@ -61,25 +56,20 @@ class Calls:
     def __init__(
         self,
         context: AgentContext,
-        directory: Directory,
-        tenancy: HostLease,
-        activations: Activations,
-        outbox: Outbox,
-        classes: Classes,
+        parts: AgentParts,
         *,
-        dead_letters: DeadLetters,
         stand_in: Callable[[AgentRecord], str | None],
         interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         self.now: Callable[[], float] = context.group.clock.monotonic
-        self._live = activations.live
-        self._methods = LocalMethods(activations.live, directory, classes)
+        self._live = parts.activations.live
+        self._methods = LocalMethods(parts)
         self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
-        self._class_error = directory.class_error
-        self._slow, self._checked = classes.slow, classes.checked
-        self._on_dead = dead_letters.add
+        self._class_error = parts.directory.class_error
+        self._slow, self._checked = parts.classes.slow, parts.classes.checked
+        self._on_dead = parts.dead_letters.add
         self._deadlines = context.group.deadlines
         self._own_loop = context.group.own_loop
         self._host_id = context.host_id
@@ -93,15 +83,7 @@ class Calls:
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
-        self.finder = MessageRouter(
-            context,
-            directory,
-            tenancy,
-            activations,
-            outbox,
-            on_dead=dead_letters.add,
-            stand_in=stand_in,
-        )
+        self.finder = MessageRouter(context, parts, stand_in=stand_in)
         self._pending, self._holds = self.finder.pending, self.finder.holds
         self._routes = self.finder.routes
         self._group, release = context.group, context.group.once.tracker.release
@@ -109,12 +91,10 @@ class Calls:
             context.loop, context.group.rng, self._timeout_s, self.ask, interceptor, release
         )
         self.named = self._repeats.named
-        giving_up = self.giving_up = CallCanceller(
-            context, self._live, self._pending, outbox, directory
-        )
+        giving_up = self.giving_up = CallCanceller(context, parts, self._pending)
         self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
         self.tell_host_of = giving_up.tell_host_of
-        self.guaranteed = GuaranteedSender(context, directory, self.ask, dead_letters)
+        self.guaranteed = GuaranteedSender(context, parts, self.ask)
         self.interceptor = interceptor
         self.runs: StartedRuns
         self.dispatch, self.forget = self.finder.dispatch, self.finder.forget

@@ -19,14 +19,13 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.tasks import retrieve_error
-from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.turn import Turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.directory.directory import Directory
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 STOPPED_S: Final = 1.0
@@ -37,10 +36,8 @@ class CallCanceller:
     """Cancels the calls of one host. `pending` has the asks that other hosts must answer."""
 
     context: AgentContext
-    live: dict[str, Activation]
+    parts: AgentParts
     pending: dict[int, OutgoingMessage]
-    outbox: Outbox
-    directory: Directory
 
     def __post_init__(self) -> None:
         self._clock = self.context.group.clock.monotonic
@@ -69,7 +66,7 @@ class CallCanceller:
             return future
         message.stopping = True
         self.put_off(message, STOPPED_S)
-        activation = self.live.get(message.target)
+        activation = self.parts.activations.live.get(message.target)
         if message.id in self.pending:
             envelope = [wire.CANCEL, message.id, message.target, self._host_id, 0, why]
             self.tell_host_of(message, envelope)
@@ -81,7 +78,7 @@ class CallCanceller:
 
     def late_error(self, message: OutgoingMessage, what: str) -> QuorateError:
         """Return the error for a call that is still on this host at its deadline."""
-        activation = self.live.get(message.target)
+        activation = self.parts.activations.live.get(message.target)
         turn = None if activation is None else activation.turn_of(message)
         if turn is not None and (turn.started_at or not turn.shared):
             return OutcomeUnknown(f"{what}: it was still running at the deadline")
@@ -89,7 +86,7 @@ class CallCanceller:
             return Partitioned(f"{what}: this host cannot reach a majority; it was not handled")
         if activation is not None and (refusal := activation.mailbox.refusal_of(message)):
             return refusal
-        if reason := self.directory.why_unplaced(message.target):
+        if reason := self.parts.directory.why_unplaced(message.target):
             return Timeout(f"{what}: the call was not handled because {reason}")
         return Timeout(f"{what}: the call was not started by the deadline, and will not run")
 
@@ -100,7 +97,7 @@ class CallCanceller:
 
     def tell_host_of(self, message: OutgoingMessage, envelope: wire.Envelope) -> None:
         """Send an envelope to the host that handles the message."""
-        self.outbox.add(message.peer, envelope)
+        self.parts.outbox.add(message.peer, envelope)
 
     def on_terms(self, peer: str, id_: int, timeout_ms: int, stops: bool) -> None:
         """Apply the timeout and the cancellation policy that the called method declares."""
@@ -111,7 +108,7 @@ class CallCanceller:
                 message.allow(timeout_ms / 1000)
         elif stops:  # the caller gave up before the terms arrived
             why = "its caller stopped waiting"
-            self.outbox.add(peer, [wire.CANCEL, id_, "", self._host_id, 0, why])
+            self.parts.outbox.add(peer, [wire.CANCEL, id_, "", self._host_id, 0, why])
 
 
 def renewed(future: asyncio.Future[Any] | None) -> asyncio.Future[Any]:

@@ -34,8 +34,7 @@ from quorate.core.wire.limits import Lane
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn
@@ -69,15 +68,13 @@ class _TurnProbes(NamedTuple):
 class DeadlockDetector:
     """The deadlock detector of one host. `check` is called a few times a second."""
 
-    def __init__(
-        self, context: AgentContext, directory: Directory, activations: Activations
-    ) -> None:
+    def __init__(self, context: AgentContext, parts: AgentParts) -> None:
         self._host_id = context.host_id
         self._send_to = context.send
         self._now = context.group.clock.monotonic
-        self._directory = directory
-        self._live = activations.live
-        self._running = activations.running
+        self._directory = parts.directory
+        self._live = parts.activations.live
+        self._running = parts.activations.running
         self._scheduler = context.group.scheduler
         self._alert: dict[str, float] = {}
         """Agent here -> until when it is probed quickly."""

@@ -39,7 +39,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, letter_id
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out
 from quorate.hosts.model import envelope as wire
@@ -58,9 +58,9 @@ from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.directory.directory import Directory
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
     from quorate.hosts.agents.messaging.outbox import Outbox
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
 
@@ -238,14 +238,12 @@ async def start_recipient(context: AgentContext, starts: Starts) -> None:
 class GuaranteedSender:
     """The guaranteed tells that one host sends."""
 
-    def __init__(
-        self, context: AgentContext, directory: Directory, ask: Ask, dead_letters: DeadLetters
-    ) -> None:
+    def __init__(self, context: AgentContext, parts: AgentParts, ask: Ask) -> None:
         self._context = context
         self._group = context.group
-        self._directory = directory
+        self._directory = parts.directory
         self._ask = ask
-        self._dead_letters = dead_letters
+        self._dead_letters = parts.dead_letters
         self._number = 0
         self._room: dict[str, tuple[int, float]] = {}
         """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""

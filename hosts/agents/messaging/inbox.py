@@ -33,11 +33,8 @@ from quorate.hosts.model.names import home_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.agents.messaging.outbox import Outbox
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 GIVEN_BACK_MAX_PAIRS: Final = 65_536
@@ -66,13 +63,9 @@ class Inbox:
     def __init__(
         self,
         context: AgentContext,
-        directory: Directory,
-        lease: HostLease,
-        activations: Activations,
-        outbox: Outbox,
+        parts: AgentParts,
         calls: Calls,
         *,
-        on_dead: Callable[[str, Message, str], None],
         is_moving: Callable[[str], bool],
         on_cancel: Callable[[wire.Envelope], None],
         on_read: Callable[[str, int, int], None],
@@ -86,13 +79,13 @@ class Inbox:
         self.on_read = on_read
         self._host_id = context.host_id
         self._call_soon = context.loop.call_soon
-        self._directory = directory
-        self._live = activations.live
-        self._activation_for = activations.activation_for
-        self._outbox = outbox
-        outbox.to_self = lambda parts: self._on_envelope(context.host_id, parts)
+        self._directory = parts.directory
+        self._live = parts.activations.live
+        self._activation_for = parts.activations.activation_for
+        self._outbox = parts.outbox
+        parts.outbox.to_self = lambda envelope: self._on_envelope(context.host_id, envelope)
         self._calls = calls
-        self._on_dead = on_dead
+        self._on_dead = parts.dead_letters.add
         self._is_moving = is_moving
         self._clock = context.group.clock.monotonic
         self._peers: dict[str, Peer] = {}
@@ -106,7 +99,7 @@ class Inbox:
         them all. An older confirmation may arrive late by a longer route.
         """
         self._counts = dict.fromkeys(("taken", "returned", "forwarded", "fenced"), 0)
-        lease.when_changed(self._on_lease)
+        parts.lease.when_changed(self._on_lease)
 
     # --- one batch --------------------------------------------------------------------------------
 

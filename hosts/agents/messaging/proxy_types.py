@@ -18,9 +18,7 @@ from quorate.hosts.model.signatures import Signature
 
 if TYPE_CHECKING:
     from quorate.core.errors import RunStarted
-    from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.model.classes import Classes
+    from quorate.hosts.agents.parts import AgentParts
 
 KNOWN: Final = "known"
 """The key of this information in the options."""
@@ -97,12 +95,10 @@ class Interceptor(Protocol):
 class LocalMethods:
     """Looks up the declarations of methods whose class this host knows."""
 
-    def __init__(
-        self, live: Mapping[str, Activation], directory: Directory, classes: Classes
-    ) -> None:
-        self._live = live
-        self._directory = directory
-        self._classes = classes
+    def __init__(self, parts: AgentParts) -> None:
+        self._live = parts.activations.live
+        self._directory = parts.directory
+        self._classes = parts.classes
 
     def find(self, target: str, method: str) -> Method | None:
         """Return the agent's method, or None if it is unknown here."""

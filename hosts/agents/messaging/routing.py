@@ -32,7 +32,6 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.mailbox import deadline_of
-from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import started
 from quorate.hosts.agents.messaging.route_flushes import Flushes
@@ -44,9 +43,7 @@ from quorate.hosts.model.names import home_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 AGAIN_S: Final = 0.003
@@ -56,8 +53,6 @@ CHECK_AGAIN_S: Final = 0.25
 ROUTE_KEPT_S: Final = 30.0
 IDLE_ROUTES_MAX: Final = 4096
 OVERTAKEN_NAMES_MAX: Final = 4096
-
-OnDead = Callable[[str, Message, str], None]
 
 
 def _wanted_kind(message: Message) -> str:
@@ -70,23 +65,19 @@ class MessageRouter:
     def __init__(
         self,
         context: AgentContext,
-        directory: Directory,
-        tenancy: HostLease,
-        activations: Activations,
-        outbox: Outbox,
+        parts: AgentParts,
         *,
-        on_dead: OnDead,
         stand_in: Callable[[AgentRecord], str | None],
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         self._context = context
         self._group = context.group
         self._clock = context.group.clock.monotonic
-        self._directory = directory
-        self._may_act = tenancy.valid
-        self._outbox = outbox
-        self._activation_for = activations.activation_for
-        self._on_dead = on_dead
+        self._directory = parts.directory
+        self._may_act = parts.lease.valid
+        self._outbox = parts.outbox
+        self._activation_for = parts.activations.activation_for
+        self._on_dead = parts.dead_letters.add
         self._stand_in = stand_in
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
@@ -99,7 +90,7 @@ class MessageRouter:
         """Asks that were sent to other hosts, by number."""
         self.routes: dict[str, Route] = {}
         self.holds: dict[str, HeldMessages] = {}
-        self._flushes = Flushes(context, outbox)
+        self._flushes = Flushes(context, parts.outbox)
         self.on_flushed = self._flushes.on_flushed
         self._overtaken: dict[str, int] = {}
         """Name -> the message number up to which returned messages are not resent."""

@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import (
@@ -50,16 +50,12 @@ from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 from quorate.hosts.model.start_spec import spec_of
 
 if TYPE_CHECKING:
-    from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.directory.hosts import AgentHosts, HostRow
+    from quorate.hosts.agents.directory.hosts import HostRow
     from quorate.hosts.agents.messaging.inbox import Inbox
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.agents.runs.local_runs import LocalRuns
-    from quorate.hosts.model.classes import Classes
     from quorate.hosts.model.context import AgentContext
 
 MOVE: Final = "agent.move"
@@ -81,13 +77,7 @@ class MigrationSource:
     """
 
     context: AgentContext
-    bindings: Bindings
-    _: KW_ONLY
-    directory: Directory
-    hosts: AgentHosts
-    lease: HostLease
-    classes: Classes
-    activations: Activations
+    parts: AgentParts
     inbox: Inbox
     runs: LocalRuns
     check_hosts: Callable[[], None]
@@ -135,36 +125,36 @@ class MigrationSource:
         until = self._now() + self._group.seconds(timeout)
         is_fresh = False
         while True:
-            record = self.directory.lookup(name)
+            record = self.parts.directory.lookup(name)
             if not is_fresh and (record is None or record.host == to):  # possibly a stale copy
                 is_fresh = True
                 await self._group.read_point("linearizable", max(0.0, until - self._now()))
-                record = self.directory.lookup(name)
+                record = self.parts.directory.lookup(name)
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
             await self._find_host(record, to, until)
-            if record.host == to and self.directory.runs(record):
+            if record.host == to and self.parts.directory.runs(record):
                 return Location(to, record.epoch, "active")
             left_s = until - self._now()
             if left_s <= 0:
                 raise Timeout(
                     f"agent {name!r} was not moved to {to!r} in time; it stays on its current host"
                 )
-            if self.lease.covers(record):
+            if self.parts.lease.covers(record):
                 work = self._from_here(record, to, strategy, until, interrupts=interrupts)
                 if location := await self._by(until, name, work):
                     return location
                 continue
-            if not self.directory.runs(record):
-                await self.directory.wait(name, min(until, self._now() + 0.2))
+            if not self.parts.directory.runs(record):
+                await self.parts.directory.wait(name, min(until, self._now() + 0.2))
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
-            if not interrupts and self.hosts.speaks(record.host) > 1:
+            if not interrupts and self.parts.hosts.speaks(record.host) > 1:
                 order.append(interrupts)
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:
                 return Location(str(answer[0]), int(answer[1]), "active")
-            await self.directory.wait(name, min(until, self._now() + AGAIN_S))
+            await self.parts.directory.wait(name, min(until, self._now() + AGAIN_S))
 
     async def _by(self, until: float, name: str, work: Coroutine[Any, Any, Any]) -> Location | None:
         """Wait for a move until the caller's deadline. An unknown binding is still resolved
@@ -187,8 +177,8 @@ class MigrationSource:
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:
-            record = self.directory.lookup(str(name))
-            if record is None or not self.lease.covers(record):
+            record = self.parts.directory.lookup(str(name))
+            if record is None or not self.parts.lease.covers(record):
                 return None
             place = await self._from_here(
                 record, str(to), strategy, until, interrupts=interrupts != [False]
@@ -232,23 +222,23 @@ class MigrationSource:
         await gate.wait_finished(name, steps_until)
         self._check_steps(name, interrupts=interrupts)
         row = await self._find_host(record, to, until)
-        activation = self.activations.live.get(name)
+        activation = self.parts.activations.live.get(name)
         if activation is not None and activation.status is Status.STARTING:
             await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
-            activation = self.activations.live.get(name)
+            activation = self.parts.activations.live.get(name)
             if activation is not None and activation.status is Status.STARTING:
                 raise Timeout(
                     f"agent {name!r} was not moved: its activation did not finish in time"
                 )
-        how = strategy or self.classes.find(record.kind).cls.migration
+        how = strategy or self.parts.classes.find(record.kind).cls.migration
         if activation is not None:
             await wait_streams(activation, streams_until)
-            activation = self.activations.live.get(name)
-        current = self.directory.lookup(name)
+            activation = self.parts.activations.live.get(name)
+        current = self.parts.directory.lookup(name)
         if name in self._moving or current is None or current.epoch != record.epoch:
             if not interrupts:  # rebalancing gives way
                 raise Refused(f"agent {name!r} is being moved already")
-            await self.directory.wait(name, min(until, self._now() + AGAIN_S))
+            await self.parts.directory.wait(name, min(until, self._now() + AGAIN_S))
             return None
         self.on_step(name, "asked")
         self._moving[name] = to
@@ -295,18 +285,18 @@ class MigrationSource:
         version = spec_of(record.spec).version
         max_wait = min(until, self._now() + COMING_S)
         while True:
-            row = self.hosts.get(to)
+            row = self.parts.hosts.get(to)
             if row is not None and row.classes.get(record.kind, 0) >= version:
                 return row
             comes = to == self.context.host_id or self.context.is_up(to)
             if not comes or self._now() >= max_wait:
                 break
-            await self.directory.wait(record.name, min(max_wait, self._now() + AGAIN_S))
+            await self.parts.directory.wait(record.name, min(max_wait, self._now() + AGAIN_S))
             self.check_hosts()
         if row is None:
             raise NotFound(
                 f"no host {to!r} runs agents now; the available hosts are: "
-                f"{', '.join(self.hosts.rows)}"
+                f"{', '.join(self.parts.hosts.rows)}"
             )
         raise Refused(
             f"host {to!r} cannot run {record.kind!r} version {version}: it has "
@@ -324,7 +314,7 @@ class MigrationSource:
         self.on_step(record.name, "binding")
         try:
             left_s = max(0.05, until - self._now())
-            return await self.bindings.bind(
+            return await self.parts.bindings.bind(
                 record.name, record.epoch, row.id, row.lease, "move", timeout=left_s
             )
         except OutcomeUnknown as error:
@@ -338,10 +328,10 @@ class MigrationSource:
         Either the rebinding is refused because the move happened, or it fences out the delayed
         move. Raises `error` if the outcome stays unknown.
         """
-        while self.lease.lease == record.lease and not self._stopped:
+        while self.parts.lease.lease == record.lease and not self._stopped:
             outcome = None
             try:
-                await self.bindings.bind(
+                await self.parts.bindings.bind(
                     record.name,
                     record.epoch,
                     record.host,
@@ -351,7 +341,7 @@ class MigrationSource:
                 )
             except Refused:  # the epoch changed: the move happened, or the agent died
                 await asyncio.sleep(0)
-                now = self.directory.lookup(record.name)
+                now = self.parts.directory.lookup(record.name)
                 if now is not None and now.host == row.id:
                     return now
                 break  # it may have been on the target meanwhile
@@ -369,7 +359,7 @@ class MigrationSource:
         name = record.name
         self._counts["stayed"] += 1
         self._moving.pop(name, None)
-        if activation is not None and self.activations.live.get(name) is activation:
+        if activation is not None and self.parts.activations.live.get(name) is activation:
             if activation.status is Status.MIGRATING:
                 activation.become(LifecycleEvent.STAYS)
             activation.take_back()
@@ -388,7 +378,7 @@ class MigrationSource:
             self._leave(activation.record, record)
         else:
             self._moving.pop(activation.name, None)
-            self.activations.lose(activation)
+            self.parts.activations.lose(activation)
 
     def _leave(self, former: AgentRecord, record: AgentRecord) -> None:
         """Forward the waiting messages, in order, once the agent is bound to its new host."""
@@ -397,7 +387,7 @@ class MigrationSource:
             return
         self._counts["moved"] += 1
         self.vouch(name, former.epoch, record.epoch)
-        activation = self.activations.take_away(name)
+        activation = self.parts.activations.take_away(name)
         waiting = [] if activation is None else activation.drop(LifecycleEvent.MOVED)
         self.inbox.hand_on(former, record, waiting)
 

@@ -7,8 +7,8 @@ abandons the move.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from dataclasses import KW_ONLY, dataclass
+from collections.abc import Awaitable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
@@ -17,9 +17,7 @@ from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.model.classes import Classes
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 PREPARE: Final = "agent.prepare"
@@ -30,16 +28,10 @@ CALL_TIMEOUT_S: Final = 5.0
 
 @dataclass(eq=False, repr=False)
 class MigrationTarget:
-    """Receives moving agents. `cover(token, until)` waits until this host has the agent's
-    writes.
-    """
+    """Receives moving agents."""
 
     context: AgentContext
-    _: KW_ONLY
-    lease: HostLease
-    classes: Classes
-    activations: Activations
-    cover: Callable[[bytes, float], Awaitable[None]]
+    parts: AgentParts
 
     def __post_init__(self) -> None:
         self._tasks = TaskSet(self.context.group.own_loop, "move")
@@ -59,7 +51,7 @@ class MigrationTarget:
     async def _cover(self, token: bytes) -> bool:
         if token:
             until = self.context.group.clock.monotonic() + CALL_TIMEOUT_S
-            await self.cover(token, until)
+            await self.parts.states.shared.cover(token, until)
         return True
 
     def _on_prepare(self, peer: str, args: list[Any], reply: Reply) -> None:
@@ -68,10 +60,10 @@ class MigrationTarget:
 
     async def _prepare(self, name: str, life: int, kind: str, checkpoint: list[Any]) -> bool:
         epoch, data, local, token = checkpoint
-        self.classes.find(kind)
-        if self.lease.draining:
+        self.parts.classes.find(kind)
+        if self.parts.lease.draining:
             raise Refused(f"host {self.context.host_id!r} is being drained")
-        if not self.lease.valid():
+        if not self.parts.lease.valid():
             raise NotCommitted(f"host {self.context.host_id!r} cannot run agents now")
         await self._cover(bytes(token))
         if epoch is True:  # earlier releases do not send the epoch
@@ -80,13 +72,13 @@ class MigrationTarget:
             epoch = record.epoch if record else 0
         if epoch:
             value = (codec.decode_value(data), codec.decode_value(local))
-            self.activations.prepare(name, life, int(epoch), value)
+            self.parts.activations.prepare(name, life, int(epoch), value)
         self.received += 1
         return True
 
     def _on_forget(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life = args
-        self.activations.forget(str(name), int(life))
+        self.parts.activations.forget(str(name), int(life))
         reply(True)
 
     def stop(self) -> None:

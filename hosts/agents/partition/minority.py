@@ -8,7 +8,7 @@ what the minority side did. A paused agent gives its callers a definite error in
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.core.errors import Partitioned
@@ -19,11 +19,7 @@ from quorate.hosts.model.start_spec import spec_of
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.activation.activations import Activations
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.agents.directory.hosts import AgentHosts
-    from quorate.hosts.model.classes import Classes
+    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 REPORTS_KEPT: Final = 1000
@@ -71,19 +67,14 @@ class Minority:
     """The partition handling of one host. `check` is called a few times a second."""
 
     context: AgentContext
-    _: KW_ONLY
-    directory: Directory
-    hosts: AgentHosts
-    lease: HostLease
-    classes: Classes
-    activations: Activations
+    parts: AgentParts
 
     def __post_init__(self) -> None:
         self._detached: dict[str, _DetachedActivation] = {}
         self.kept: deque[MinorityReport] = deque(maxlen=REPORTS_KEPT)
 
     def policy_of(self, record: AgentRecord) -> str:
-        cls = self.classes.get(record.kind)
+        cls = self.parts.classes.get(record.kind)
         of_class = "pause_minority" if cls is None else cls.cls.partition
         return spec_of(record.spec).partition or of_class
 
@@ -91,11 +82,11 @@ class Minority:
 
     def check(self) -> None:
         """Check whether this host has lost or regained the majority, and update its agents."""
-        if self.lease.valid() or not self.context.cut_off():
+        if self.parts.lease.valid() or not self.context.cut_off():
             if self._detached and not self.context.cut_off():
                 self._meet()
             return
-        for activation in list(self.activations.live.values()):
+        for activation in list(self.parts.activations.live.values()):
             if home_of(activation.name) is not None or activation.degraded:
                 continue
             policy = activation.spec.partition or activation.cls.cls.partition
@@ -132,11 +123,11 @@ class Minority:
             return None
         able = [
             row.id
-            for row in self.hosts.rows.values()
+            for row in self.parts.hosts.rows.values()
             if record.kind in row.classes
             and (row.id == self.context.host_id or self.context.is_up(row.id))
         ]
-        if self.classes.get(record.kind) is not None:
+        if self.parts.classes.get(record.kind) is not None:
             able.append(self.context.host_id)
         return policies.stand_in(record.name, record.host, able)
 
@@ -145,11 +136,11 @@ class Minority:
         found = self._detached.get(record.name)
         if found is not None:
             return found.activation
-        if self.lease.valid() or self.stand_in(record) != self.context.host_id:
+        if self.parts.lease.valid() or self.stand_in(record) != self.context.host_id:
             return None
-        here = self.activations.live.get(record.name)
+        here = self.parts.activations.live.get(record.name)
         if here is None:
-            here = self.activations.bring_up(record._replace(status="placed"))
+            here = self.parts.activations.bring_up(record._replace(status="placed"))
             self._go_on(here, self.policy_of(record), stands_in=True)
         return here
 
@@ -157,7 +148,7 @@ class Minority:
 
     def on_held(self) -> None:
         """Return agents to normal operation if the lease survived, so that no host took over."""
-        lease = self.lease.lease
+        lease = self.parts.lease.lease
         for name, one in list(self._detached.items()):
             if not one.stands_in and one.activation.record.lease == lease:
                 del self._detached[name]
@@ -169,20 +160,20 @@ class Minority:
         """After a partition, end and report the activations that are no longer bound here."""
         if self.context.cut_off():
             return
-        lease = self.lease.lease
+        lease = self.parts.lease.lease
         for name, one in list(self._detached.items()):
             activation = one.activation
             if not one.stands_in and lease and activation.record.lease == lease:
                 continue  # it is not yet known whether the lease survived
             del self._detached[name]
             self._report(one)
-            if self.activations.live.get(name) is activation:
+            if self.parts.activations.live.get(name) is activation:
                 activation.degraded = activation.read_only = False
-                self.activations.lose(activation)
+                self.parts.activations.lose(activation)
 
     def _report(self, one: _DetachedActivation) -> None:
         activation = one.activation
-        now = self.directory.lookup(activation.name)
+        now = self.parts.directory.lookup(activation.name)
         self.kept.append(
             MinorityReport(
                 activation.name,

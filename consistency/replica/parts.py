@@ -1,0 +1,49 @@
+"""The components of a replica on which its protocols and its recovery are built."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from quorate.consistency.replica.definitions import ReplicaConfig
+from quorate.consistency.replica.flusher import Flusher
+from quorate.consistency.replica.freshness import Freshness
+from quorate.consistency.replica.hooks import ReplicaHooks
+from quorate.consistency.replica.identity import Identity
+from quorate.consistency.replica.key_owners import KeyOwners
+from quorate.consistency.replica.key_states import KeyStates
+from quorate.consistency.replica.large_updates import UpdateAssembler
+from quorate.consistency.replica.local_writes import Writer
+from quorate.consistency.replica.merge import StateMerger
+from quorate.consistency.replica.outgoing import Send, UpdateSender
+from quorate.consistency.replica.progress import ReplicationProgress
+from quorate.consistency.replica.quarantine import Quarantine
+from quorate.consistency.replica.redo_log import RedoLog
+from quorate.consistency.versions.hlc import HybridClock
+from quorate.core.clock import Scheduler
+
+
+class ReplicaParts(Protocol):
+    """The lower layer of `ReplicaComponents`."""
+
+    config: ReplicaConfig
+    hooks: ReplicaHooks
+    send: Send
+    now: Callable[[], float]
+    scheduler: Scheduler
+    hlc: HybridClock
+    knowledge: ReplicationProgress
+    log: RedoLog
+    key_states: KeyStates
+    key_owners: KeyOwners
+    unread: Quarantine
+    merger: StateMerger
+    writer: Writer
+    outgoing: UpdateSender
+    freshness: Freshness
+    flusher: Flusher
+    identity: Identity
+    holding: UpdateAssembler
+
+    def plan_pump(self) -> None:
+        """Schedule a push."""
