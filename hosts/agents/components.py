@@ -221,10 +221,9 @@ class AgentComponents:
         self.migration_target = MigrationTarget(context, self)
         self.drain = Drain(
             context,
-            lease=self.lease,
+            self,
             candidates=self.placement.candidates,
             move=self.migration.move,
-            live=self.activations.live,
             running_steps=self.local_runs.gate.running,
         )
         self.minority = Minority(context, self)

@@ -70,9 +70,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.api.peer_requests import AgentRpc
     from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
     from quorate.hosts.agents.messaging.calls import Calls
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.migration.source import MigrationSource
     from quorate.hosts.agents.ownership.ownership import Ownership
-    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.agents.placement.placement import Placement
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.model.classes import AgentClass

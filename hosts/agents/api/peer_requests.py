@@ -34,8 +34,8 @@ from quorate.hosts.model.lifecycle import Status
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.health.monitor import HealthMonitor
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.migration.drain import Drain
-    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 DESCRIBE: Final = "agent.describe"

@@ -21,8 +21,8 @@ from quorate.hosts.model.message import PATIENT
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.forwarding import ForwardingTable
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.streams import Streams
-    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message

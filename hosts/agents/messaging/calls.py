@@ -42,8 +42,8 @@ from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
-    from quorate.hosts.agents.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)

@@ -25,7 +25,7 @@ from quorate.hosts.model.turn import Turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 STOPPED_S: Final = 1.0

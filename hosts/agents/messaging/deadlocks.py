@@ -34,7 +34,7 @@ from quorate.core.wire.limits import Lane
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn

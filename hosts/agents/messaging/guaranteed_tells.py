@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
     from quorate.hosts.agents.messaging.outbox import Outbox
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
 

@@ -34,7 +34,7 @@ from quorate.hosts.model.names import home_of
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 GIVEN_BACK_MAX_PAIRS: Final = 65_536

@@ -18,7 +18,7 @@ from quorate.hosts.model.signatures import Signature
 
 if TYPE_CHECKING:
     from quorate.core.errors import RunStarted
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
 
 KNOWN: Final = "known"
 """The key of this information in the options."""

@@ -43,7 +43,7 @@ from quorate.hosts.model.names import home_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 AGAIN_S: Final = 0.003

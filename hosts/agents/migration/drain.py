@@ -8,16 +8,15 @@ drain retries until its deadline, because other hosts may gain capacity.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container, Coroutine, Iterator, Mapping
-from dataclasses import KW_ONLY, dataclass
+from collections.abc import Container, Coroutine, Iterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.tasks import start_task
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.directory.host_lease import HostLease
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.placement.candidates import Candidates
     from quorate.hosts.model.context import AgentContext
 
@@ -40,11 +39,9 @@ class Drain:
     """Drains one host."""
 
     context: AgentContext
-    _: KW_ONLY
-    lease: HostLease
+    parts: AgentParts
     candidates: Candidates
     move: Move
-    live: Mapping[str, Activation]
     running_steps: Container[str]
     """The agents that have a running step."""
 
@@ -57,7 +54,7 @@ class Drain:
     async def run(self, until: float) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
         self.stranded.clear()
-        await self.lease.tell(max(0.1, until - self._now()))
+        await self.parts.lease.tell(max(0.1, until - self._now()))
         busy: dict[str, asyncio.Task[tuple[int, str]]] = {}
         """Agents that leave when their steps, streams and shared turns have ended."""
         try:
@@ -70,7 +67,7 @@ class Drain:
     async def _move_all(self, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]) -> int:
         moved = 0
         problem = ""
-        while records := self._group.machine.agents_on(self.lease.lease, limit=PAGE_AGENTS):
+        while records := self._group.machine.agents_on(self.parts.lease.lease, limit=PAGE_AGENTS):
             if self._now() >= until:
                 raise Timeout(
                     f"{len(records)} agents are still on host {self.context.host_id!r}: "
@@ -97,7 +94,7 @@ class Drain:
         self, name: str, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]
     ) -> bool:
         """Start the move of an agent that may need the whole time, and return whether it does."""
-        activation = self.live.get(name)
+        activation = self.parts.activations.live.get(name)
         if activation is not None and (name in self.running_steps or activation.long_turns()):
             work = self._move_one(name, until, until - self._now())
             busy[name] = start_task(self.context.loop, work)
@@ -116,7 +113,7 @@ class Drain:
         """Move an agent if it is still here. Returns (1 or 0, the error)."""
         left_s = until - self._now()
         record = self._group.machine.agent(name)
-        if left_s <= 0 or record is None or not self.lease.covers(record):
+        if left_s <= 0 or record is None or not self.parts.lease.covers(record):
             return 0, ""
         try:
             self.stranded.add(name)

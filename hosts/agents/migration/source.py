@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.hosts import HostRow
     from quorate.hosts.agents.messaging.inbox import Inbox
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.runs.local_runs import LocalRuns
     from quorate.hosts.model.context import AgentContext
 

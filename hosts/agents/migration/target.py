@@ -17,7 +17,7 @@ from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 PREPARE: Final = "agent.prepare"

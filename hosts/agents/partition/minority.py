@@ -19,7 +19,7 @@ from quorate.hosts.model.start_spec import spec_of
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.parts import AgentParts
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
 REPORTS_KEPT: Final = 1000
