@@ -11,7 +11,7 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
 
 from quorate.core.background_calls import background, resend
 from quorate.core.clock import Clock, Scheduler
@@ -49,6 +49,8 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
 from quorate.core.old_releases import OLD_RELEASE
+
+UPKEEP_TIMEOUT_S = 5.0
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -334,6 +336,27 @@ class Group:
         self._driver.read_index(
             lambda index, refusal: done(index, refusal and self._seen_from_here(refusal))
         )
+
+    def propose_upkeep(
+        self, what: str, command: Command, size_bytes: int, then: Callable[[bool], None]
+    ) -> bool:
+        """Propose a command for which nobody waits, and log a failure under `what`.
+
+        Returns False if it is refused at once. Otherwise, calls `then(succeeded)` when it ends.
+        """
+
+        def ended(future: asyncio.Future[Applied]) -> None:
+            if not future.cancelled():
+                self.error_log.ended(what, future.exception())
+            then(not future.cancelled() and future.exception() is None)
+
+        try:
+            pending = self.submitter.submit_nowait(command, size_bytes, UPKEEP_TIMEOUT_S)
+        except QuorateError as error:
+            self.error_log.ended(what, error)
+            return False
+        cast("Any", pending.waiter).add_done_callback(ended)
+        return True
 
     def confirm_leadership(self, done: Callable[[bool], None]) -> None:
         if self._driver is None:

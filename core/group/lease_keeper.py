@@ -14,22 +14,19 @@ Invariants (`core/machine/lease_clock.py` has the reasons):
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.core.clock import NO_TIMER
-from quorate.core.errors import NotCommitted, NotLeader, QuorateError
+from quorate.core.errors import NotCommitted, NotLeader
 from quorate.core.group.group import Group
 from quorate.core.group.leases import LEASES_PER_MESSAGE_MAX
 from quorate.core.group.rpc import HEDGE, Reply
 from quorate.core.group.transport import KEEPALIVE
 from quorate.core.machine.agents.agent_commands import agent_sweep
-from quorate.core.machine.commands import Command
 from quorate.core.machine.lease_clock import LeaseClock
 
 START_RETRY_S = 0.05
 SWEEP_MIN_S = 0.02
-EXPIRE_TIMEOUT_S = 5.0
 AWAY_S = 0.2
 """A check for expiries that ends this late means that the host was stalled or cut off."""
 ROUND_GAP_S = 0.1
@@ -210,21 +207,11 @@ class LeaseKeeper:
         if not leads or self._active_term != term:
             return
         now = self._group.clock.monotonic()
-        try:
-            for command in self._clock.due(now, was_away=now - planned_at > AWAY_S):
-                self._propose(command, self._on_expired)
-        except QuorateError as error:  # expiries that were not proposed become due again
-            self._group.error_log.ended(EXPIRY, error)
+        # An expiry that fails, or is not proposed, becomes due again.
+        for command in self._clock.due(now, was_away=now - planned_at > AWAY_S):
+            if not self._group.propose_upkeep(EXPIRY, command, 32, lambda _: None):
+                break
         self._plan()
-
-    def _on_expired(self, future: Any) -> None:
-        """Record the outcome of an expiry. A failed one becomes due again."""
-        if not future.cancelled():
-            self._group.error_log.ended(EXPIRY, future.exception())
-
-    def _propose(self, command: Command, done: Callable[[Any], None]) -> None:
-        pending = self._group.submitter.submit_nowait(command, 32, EXPIRE_TIMEOUT_S)
-        cast(Any, pending.waiter).add_done_callback(done)
 
     # --- agents that are waiting to be stopped ----------------------------------------------------
 
@@ -235,18 +222,13 @@ class LeaseKeeper:
         if not self._group.machine.agents_dying:
             return
 
-        def swept(future: Any) -> None:
+        def swept(succeeded: bool) -> None:
             self._sweeping = False
-            if not future.cancelled():
-                self._group.error_log.ended(SWEEP, future.exception())
-                if future.exception() is None:
-                    self._sweep()  # after an error, the next keepalive restarts the sweep
+            if succeeded:
+                self._sweep()  # after an error, the next keepalive restarts the sweep
 
         self._sweeping = True
-        try:
-            self._propose(agent_sweep(), swept)
-        except QuorateError as error:
-            self._group.error_log.ended(SWEEP, error)
+        if not self._group.propose_upkeep(SWEEP, agent_sweep(), 32, swept):
             self._sweeping = False
 
     def stop(self) -> None:

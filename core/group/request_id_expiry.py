@@ -7,16 +7,14 @@ proposing it twice is harmless.
 
 from __future__ import annotations
 
-from typing import Any, Final, cast
+from typing import Final
 
 from quorate.core.clock import NO_TIMER
-from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.commands import REQUESTS_VERSION, turn_requests
 
 KEPT_S: Final = 3600.0
 CHECK_S: Final = 60.0
-TURN_TIMEOUT_S: Final = 5.0
 
 CLEANUP = "the cleanup of old request IDs"
 
@@ -72,17 +70,8 @@ class RequestIdExpiry:
             self._turn(machine.request_generation - 1)
 
     def _turn(self, generation: int) -> None:
-        def turned(future: Any) -> None:
-            if not future.cancelled():
-                self._group.error_log.ended(CLEANUP, future.exception())
-                if future.exception() is None:
-                    self._forget()  # after an error, the next check restarts the cleanup
+        def turned(succeeded: bool) -> None:
+            if succeeded:
+                self._forget()  # after an error, the next check restarts the cleanup
 
-        try:
-            pending = self._group.submitter.submit_nowait(
-                turn_requests(generation), 16, TURN_TIMEOUT_S
-            )
-        except QuorateError as error:
-            self._group.error_log.ended(CLEANUP, error)
-            return
-        cast("Any", pending.waiter).add_done_callback(turned)
+        self._group.propose_upkeep(CLEANUP, turn_requests(generation), 16, turned)
