@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -17,6 +18,7 @@ from quorate.chaos.live.nemesis.effect_check import reasons_against
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import FaultTiming, plan_of
 from quorate.chaos.live.runner.options import RunOptions
+from quorate.chaos.process.errors import LabError
 from tests.chaos_server import toxiproxy_binary
 
 pytestmark = pytest.mark.processes
@@ -96,11 +98,19 @@ async def test_cut_links_are_cut_and_no_others(
     await cluster.ready(300)
 
 
-@pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"], learners="d")
+@pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"], hosts="abcd")
 async def test_a_learner_a_new_life_and_a_link_of_one_that_stands_still(
     cluster: LabCluster, /, tmp_path: Path, toxiproxy_binary: Path
 ) -> None:
-    leader = await cluster.leader()
+    with suppress(LabError):  # a host that has left may be gone before it answers
+        await cluster.order("d", "fault", 60, which="leave")
+    await cluster.wipe("d")
+    await cluster.start_host("d")
+    leader, address = await cluster.leader(), cluster.addresses["d"]
+    await cluster.order(
+        leader, "fault", 60, which="add", member="d", address=address, role="learner"
+    )
+    await cluster.ready(300)
     members = (await cluster.counters())[leader]["members"]
     assert members == [["a", "voter"], ["b", "voter"], ["c", "voter"], ["d", "learner"]]
     cluster.pause("d")

@@ -38,11 +38,11 @@ LOG_LINES_SHOWN = 12
 class LabCluster:
     """Host processes and their links. Use it with `async with`.
 
-    `hosts` are the initial voters, and `learners` are added once there is a leader. `settings` are
-    keywords for every `Host`, and `host_settings` override them for single hosts. The worker
-    processes run `module`, and receive the extra settings in `worker` and the injected bug `plant`.
-    `on_event(host, event)` is called for every line that a worker prints. The `network` "toxiproxy"
-    starts its own server unless `server` is given.
+    `hosts` are the initial voters. `settings` are keywords for every `Host`, and `host_settings`
+    override them for single hosts. The worker processes run `module`, and receive the extra
+    settings in `worker` and the injected bug `plant`. `on_event(host, event)` is called for every
+    line that a worker prints. The `network` "toxiproxy" starts its own server unless `server` is
+    given.
 
     Entering the block raises `LabError`, `ToxiproxyMissing` or `ToxiproxyError` on failure.
     """
@@ -52,7 +52,6 @@ class LabCluster:
         folder: Path,
         *,
         hosts: Sequence[str],
-        learners: Sequence[str] = (),
         settings: Mapping[str, Any] | None = None,
         host_settings: Mapping[str, Mapping[str, Any]] | None = None,
         plant: str | None = None,
@@ -63,9 +62,7 @@ class LabCluster:
         network: Network = "toxiproxy",
     ) -> None:
         self.folder = folder
-        self.founders = tuple(hosts)
-        self.learners = tuple(learners)
-        self.hosts: tuple[str, ...] = (*hosts, *learners)
+        self.hosts: tuple[str, ...] = tuple(hosts)
         self.paused: set[str] = set()
         self.inside: dict[str, set[str]] = {}
         """The names of the active in-process faults, by host."""
@@ -82,7 +79,7 @@ class LabCluster:
         self.server = server or ToxiproxyServer(log=folder / "toxiproxy.log")
         self._processes: dict[str, Child] = {}
         self._incarnations = dict.fromkeys(self.hosts, 0)
-        self._joining = set(learners)
+        self._joining: set[str] = set()
         self._ending: set[str] = set()
         """Hosts that were told to end and may not have ended yet."""
         self._starting = {host: asyncio.Lock() for host in self.hosts}
@@ -104,9 +101,7 @@ class LabCluster:
             self.addresses = {h: f"127.0.0.1:{ports.pop()}" for h in self.hosts}
             self._links = self._make_links(ports)
             await self._links.open()
-            await self._together(self.start_host, self.founders)
-            if self.learners:
-                await self._add_learners()
+            await self._together(self.start_host, self.hosts)
         except BaseException:
             await run_to_completion(self._end())
             raise
@@ -129,23 +124,6 @@ class LabCluster:
                 await self._links.close()
         if self._own_server:
             await self.server.stop()
-
-    async def _add_learners(self) -> None:
-        await self._together(self.start_host, self.learners)
-        leader = await self.leader(START_S)
-        for learner in self.learners:
-            address = self.addresses[learner]
-            answer = await self.order(
-                leader,
-                "fault",
-                START_S,
-                which="add",
-                member=learner,
-                address=address,
-                role="learner",
-            )
-            if not answer.get("ok"):
-                raise LabError(f"learner {learner!r} was not added: {answer.get('text')}")
 
     # --- state ------------------------------------------------------------------------------------
 
@@ -198,14 +176,13 @@ class LabCluster:
     # --- hosts ------------------------------------------------------------------------------------
 
     def _arguments(self, host: str) -> dict[str, Any]:
-        founders = {h: self.addresses[h] for h in self.founders}
         keywords: dict[str, Any] = {
             **self._settings,
             **self._host_settings.get(host, {}),
             "host_id": host,
             "data": str(self.data_of(host)),
             "listen": self.addresses[host],
-            "peers": founders,
+            "peers": self.addresses,
             "dial": self.links.dial(host),
         }
         if host in self._joining:
