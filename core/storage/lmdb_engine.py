@@ -152,10 +152,7 @@ class LmdbEngine:
         if not writer.ops:
             self._writer = writer
             return
-        # No timer is needed, and this may not be the event loop's thread.
-        was_watched, self._watched = self._watched, True
         self._start(writer, outcomes.append)
-        self._watched = was_watched
         while not outcomes:
             self._answers.wait()
         if outcomes[0] is not None:
