@@ -57,7 +57,7 @@ REASON_CHARS_MAX: Final = 300
 SLICES: Final = 10
 SLICE_AGENTS_MIN: Final = 256
 """Each tick checks this many agents for idleness, or a tenth of them if that is more."""
-CROWD_AGENTS: Final = 5000
+CROWD_AGENTS: Final = 3000
 """With many more agents in memory, a garbage collection would take a large part of the lease."""
 CROWD_IDLE_S: Final = 1.0
 

@@ -18,6 +18,7 @@ turn.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -84,6 +85,8 @@ class Committer:
         is_special = buffer.commits_alone or buffer.drafts or buffer.large or buffer.notes
         has_options = buffer.sessions or buffer.wait_for > 1 or (buffer.puts and not buffer.durable)
         if is_special or has_options or any(r[0] != deduplication.NAMESPACE for r in buffer.rows):
+            return False
+        if sys.getrefcount(buffer.receipt) > 2:  # the agent has kept it, to read it in a later turn
             return False
         is_strong, usage = buffer.strong or buffer.rows, self._progress.usage
         if not (is_strong or buffer.puts):

@@ -302,3 +302,19 @@ async def test_an_earlier_turn_invalidates_a_cached_value():
     async with started(Consenting) as (_, counter, _):
         await asyncio.gather(*map(counter.add, ["read", "note", "read"]))
         assert received == [None, 1]
+
+
+class KeepsReceipts(quorate.Agent):
+    receipt = None
+
+    async def write(self):
+        token = self.receipt and self.receipt.token
+        self.receipt = await self.state.put("key", 1)
+        return token
+
+
+async def test_a_kept_receipt_is_filled_in_before_the_next_turn():
+    async with VirtualCluster.local(1) as cluster:
+        agent = await cluster.hosts["a"].agents.start(KeepsReceipts, "keeper")
+        tokens = await asyncio.gather(*(agent.write() for _ in range(10)))
+        assert len(set(tokens)) == 10
