@@ -79,7 +79,7 @@ class ReplicaConfig:
     """The pause between two slices, unless a caller waits or `flush_keys` keys are unflushed."""
     busy_keys: int = 2_000
     """This many unflushed keys postpone periodic exchanges, which would hash them all."""
-    cache_keys_max: int = 65_536
+    cache_keys_max: int = 32_768
     """The number of unmodified key states of each store that stay in memory. Each lengthens a
     garbage collection."""
     batch_updates_max: int = 4_000

@@ -19,7 +19,7 @@ from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
 from quorate.hosts.model.classes import Classes
 from quorate.hosts.model.former_names import is_script_alias
 
-CACHED_RECORDS_MAX: Final = 262_144
+CACHED_RECORDS_MAX: Final = 32_768
 ENDED_RECORDS_MAX: Final = 1024
 
 Change = tuple[str, AgentRecord | None, str]
